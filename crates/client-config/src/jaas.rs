@@ -44,25 +44,44 @@ pub fn parse(text: &str) -> Result<LoginModule, &'static str> {
     }
 }
 
-/// Parses a JAAS file into the modules of each section. Errors quote no part of it.
-pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, &'static str> {
-    const FORM: &str = "its sections are not of the form KafkaServer { … };";
+/// It quotes no part of the file, which contains passwords.
+#[derive(Debug, thiserror::Error)]
+#[error("line {line}: {problem}")]
+pub struct JaasFileError {
+    line: usize,
+    problem: &'static str,
+}
+
+/// Parses a JAAS file into the modules of each section.
+pub fn parse_file(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, JaasFileError> {
     let mut rest = text.chars().peekable();
+    sections(&mut rest).map_err(|problem| {
+        let unread: usize = rest.map(char::len_utf8).sum();
+        JaasFileError { line: text[..text.len() - unread].trim_end().lines().count(), problem }
+    })
+}
+
+fn sections(rest: &mut Peekable<Chars<'_>>) -> Result<BTreeMap<String, Vec<LoginModule>>, &'static str> {
+    const FORM: &str = "its sections are not of the form KafkaServer { … };";
     let mut sections = BTreeMap::new();
-    skip_blanks(&mut rest);
+    skip_blanks(rest);
     while rest.peek().is_some() {
         let name: String = std::iter::from_fn(|| rest.next_if(|c| !c.is_whitespace() && *c != '{')).collect();
-        if !skip_symbol(&mut rest, '{') {
+        let name = name.trim_matches('"');
+        if sections.contains_key(name) {
+            return Err("an earlier section has the same name, so merge the two");
+        }
+        if !skip_symbol(rest, '{') {
             return Err(FORM);
         }
         let mut modules = Vec::new();
-        while !skip_symbol(&mut rest, '}') {
-            modules.push(module(&mut rest)?);
+        while !skip_symbol(rest, '}') {
+            modules.push(module(rest)?);
         }
-        if !skip_symbol(&mut rest, ';') {
+        if !skip_symbol(rest, ';') {
             return Err(FORM);
         }
-        sections.insert(name.trim_matches('"').to_owned(), modules);
+        sections.insert(name.to_owned(), modules);
     }
     Ok(sections)
 }
@@ -77,7 +96,9 @@ fn module(rest: &mut Peekable<Chars<'_>>) -> Result<LoginModule, &'static str> {
     }
     let mut options = BTreeMap::new();
     loop {
-        let option = word(rest);
+        // Java needs quotes around a name such as `user_alice@example.com`.
+        let option = value(rest)?;
+        skip_blanks(rest);
         match rest.next() {
             Some('=') if !option.is_empty() => _ = options.insert(option, value(rest)?),
             Some(';') if option.is_empty() => break,
@@ -97,7 +118,7 @@ fn skip_symbol(rest: &mut Peekable<Chars<'_>>, symbol: char) -> bool {
     is_there
 }
 
-/// Also skips comments. They begin only between words, so that an unquoted password keeps its slashes.
+/// Also skips comments.
 fn skip_blanks(rest: &mut Peekable<Chars<'_>>) {
     loop {
         while rest.next_if(|c| c.is_whitespace()).is_some() {}
@@ -111,18 +132,26 @@ fn skip_blanks(rest: &mut Peekable<Chars<'_>>) {
     }
 }
 
-/// A class, a flag or an option's name, and the blanks around it.
+/// Within a word, a comment needs a blank after its opening, so that an unquoted password keeps its slashes.
+fn is_at_comment(rest: &Peekable<Chars<'_>>) -> bool {
+    let mut ahead = rest.clone();
+    ahead.next() == Some('/') && matches!(ahead.next(), Some('/' | '*')) && ahead.next() == Some(' ')
+}
+
+/// Reads an unquoted word, and the blanks around it.
 fn word(rest: &mut Peekable<Chars<'_>>) -> String {
     skip_blanks(rest);
     let mut word = String::new();
-    while let Some(c) = rest.next_if(|c| !c.is_whitespace() && !matches!(c, '=' | ';' | '"' | '\'')) {
+    while !is_at_comment(rest)
+        && let Some(c) = rest.next_if(|c| !c.is_whitespace() && !matches!(c, '=' | ';' | '"' | '\''))
+    {
         word.push(c);
     }
     skip_blanks(rest);
     word
 }
 
-/// An option's value. Within quotes a backslash escapes the next character.
+/// An option's name or value. Within quotes a backslash escapes the next character.
 fn value(rest: &mut Peekable<Chars<'_>>) -> Result<String, &'static str> {
     skip_blanks(rest);
     let Some(quote) = rest.next_if(|c| matches!(c, '"' | '\'')) else {
@@ -164,6 +193,7 @@ mod tests {
             (r#"a.b.PlainLoginModule required username="alice" password="secret";"#, "alice", "secret"),
             (r#"PlainLoginModule REQUIRED  username = 'al ice'  password="a;b=c" ; "#, "al ice", "a;b=c"),
             (r#"PlainLoginModule required username=alice password="a\"b\\c'";"#, "alice", r#"a"b\c'"#),
+            ("PlainLoginModule required \"username\" = a// b\n password=c/* d */;", "a", "c"),
             ("PlainLoginModule required\n username=alice\n password=s-1;", "alice", "s-1"),
             ("/* a; **/ PlainLoginModule required // it's\n username=a password='/*b*/'; // c", "a", "/*b*/"),
             ("PlainLoginModule required username=a /*/ password='old' */ password=b//c;", "a", "b//c"),
@@ -197,6 +227,17 @@ mod tests {
         ] {
             let error = read(text).unwrap_err();
             assert!(error.contains(why) && !error.contains("secret"), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn errors_in_a_file_name_their_line() {
+        for (text, expected) in [
+            ("A {\n B required\n c 'é';\n};", "line 3: its options"),
+            ("A { B required; };\n\nA { C required; };", "line 3: an earlier section"),
+        ] {
+            let error = parse_file(text).err().unwrap().to_string();
+            assert!(error.starts_with(expected), "{error}");
         }
     }
 }

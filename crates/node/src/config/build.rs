@@ -244,6 +244,7 @@ impl ConfigBuilder {
         let explicit = explicit.collect();
         let mut config = Config {
             is_translated: false,
+            loopback_listeners: Vec::new(),
             node_id,
             roles,
             cluster_id: self.cluster_id(),

@@ -24,6 +24,7 @@ mod build;
 mod deferred_variables;
 mod effective;
 mod error;
+mod file;
 mod groups;
 mod identity;
 mod kafka;
@@ -50,11 +51,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use vltava_model::configs::{ClusterConfig, TopicConfig};
-use vltava_model::{ClusterId, NodeId, text};
+use vltava_model::{ClusterId, NodeId};
 
 pub use address::{Listener, ListenerName, Listeners, SecurityProtocol, Voter};
 pub use effective::{EffectiveProperty, Origin};
 pub use error::{ConfigError, ConfigErrors};
+pub use file::ConfigFile;
 pub use groups::{DurationRange, GroupsConfig, OverridableDuration};
 pub use kafka::kafka_property_advice;
 pub use property::{Fallback, Property, PropertyGroup, PropertyKind};
@@ -70,9 +72,6 @@ pub use units::{in_own_unit, parse_duration, parse_size};
 pub use vltava_model::Address;
 
 use effective::ExplicitValue;
-
-/// The size limit for config files. A larger one must be a mistake.
-const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Inputs of a node besides its config file.
 #[derive(Clone, Default, Debug)]
@@ -118,6 +117,8 @@ pub struct Config {
     pub origin: String,
     /// Whether it was translated from a configuration for Kafka.
     pub is_translated: bool,
+    /// The listeners that a translation has supplied in a container. Commands in it reach them at 127.0.0.1 too.
+    pub loopback_listeners: Vec<ListenerName>,
     pub node_id: NodeId,
     pub roles: Roles,
     /// The cluster to which the node must belong, if configured.
@@ -260,19 +261,7 @@ impl Config {
         overrides: Vec<(String, Setting)>,
         environment: &Environment,
     ) -> Result<Self, ConfigErrors> {
-        let origin = path.display().to_string();
-        let text = read(path).map_err(|(problem, advice)| {
-            ConfigErrors(vec![ConfigError {
-                origin: origin.clone(),
-                line: None,
-                key: None,
-                problem,
-                advice: advice.into(),
-            }])
-        })?;
-        // Absolute paths without `..` are easier to find in messages and logs.
-        let base = path.canonicalize().ok().and_then(|path| path.parent().map(Path::to_path_buf));
-        build::from_text(&origin, &base.unwrap_or_default(), &text, overrides, environment)
+        ConfigFile::read(path)?.parse_toml(overrides, environment)
     }
 
     /// Reads the text of a file. `origin` names it in messages, and paths are relative to `base`.
@@ -289,18 +278,6 @@ impl Config {
     ) -> Result<Self, ConfigErrors> {
         build::from_text(origin, base, "", settings, environment)
     }
-}
-
-fn read(path: &Path) -> Result<String, (String, &'static str)> {
-    let advice = "name a config file that exists; deploy/examples/ has some to start from";
-    let size = std::fs::metadata(path).map_err(|error| (format!("cannot be read: {error}"), advice))?.len();
-    if size > MAX_FILE_BYTES {
-        return Err((format!("is {size} bytes long"), "name a config file; none is longer than 1 MiB"));
-    }
-    let bytes = std::fs::read(path).map_err(|error| (format!("cannot be read: {error}"), advice))?;
-    let text =
-        text::decode(&bytes).map_err(|error| (format!("can't be read: {error}"), "name a TOML file"))?;
-    Ok(text.into_owned())
 }
 
 #[cfg(test)]

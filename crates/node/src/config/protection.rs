@@ -6,11 +6,14 @@ mod listeners;
 #[cfg(test)]
 mod tests;
 
+use vltava_model::configs::nearest;
 use vltava_security::principal::super_users;
 use vltava_transport::ClientAuth;
 
 use super::variables::RawVariable;
-use super::{Config, ListenerName, ListenerSecurity, SecurityProtocol, parse_duration};
+use super::{
+    Config, ListenerName, ListenerSecurity, SecurityProtocol, kafka_property_advice, parse_duration, table,
+};
 
 /// Applications use these names for their own clients, and often share an environment with the node.
 const CLIENT_PREFIXES: &[&str] = &[
@@ -168,8 +171,17 @@ fn name_in<'a>(family: &str, variable: &'a RawVariable<'_>) -> Option<&'a str> {
     }
     match property.strip_prefix("listener.name.") {
         Some(rest) => rest.rsplit_once(&format!(".{family}.")).map(|(_, name)| name),
-        None => property.strip_prefix(family)?.strip_prefix('.'),
+        None => property.strip_prefix(family)?.strip_prefix('.').filter(|_| is_for_brokers(property)),
     }
+}
+
+/// Applications invent names of their own, so only brokers' properties and their misspellings count.
+fn is_for_brokers(property: &str) -> bool {
+    let own = table::properties().iter().map(|property| property.name);
+    // The Apache and Confluent images read passwords from the files that these name.
+    property.ends_with(".credentials")
+        || kafka_property_advice(property).is_some()
+        || nearest(property, own).is_some()
 }
 
 /// The listener that a variable names. If the node has none of that name, these are the listeners that Kafka's

@@ -124,7 +124,7 @@ fn syntax_error(origin: &str, text: &str, error: &toml::de::Error) -> ConfigErro
 
 /// Whether a character looks like a space or like nothing, but is not ASCII. Text that is copied from a web page
 /// often has such characters.
-fn is_invisible(c: char) -> bool {
+pub(super) fn is_invisible(c: char) -> bool {
     !c.is_ascii()
         && (c.is_whitespace() || matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}'))
 }

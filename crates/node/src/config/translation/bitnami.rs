@@ -17,20 +17,26 @@ const CERTIFICATES_DIR: &str = "/opt/bitnami/kafka/config/certs";
 const DEFAULT_USER: &str = "user";
 const DEFAULT_PASSWORD: &str = "bitnami";
 
-/// Files for other images often contain a few `KAFKA_CFG_*` variables by mistake, so only these count.
-const MARKERS: [&str; 8] = [
-    "KAFKA_CFG_LISTENERS",
-    "KAFKA_CFG_ADVERTISED_LISTENERS",
-    "KAFKA_CFG_NODE_ID",
-    "KAFKA_CFG_BROKER_ID",
-    "KAFKA_CFG_PROCESS_ROLES",
-    "KAFKA_CFG_ZOOKEEPER_CONNECT",
-    "KAFKA_KRAFT_CLUSTER_ID",
-    "ALLOW_PLAINTEXT_LISTENER",
-];
+/// The variables that define a node, without their prefix. Files for other images often contain a few other
+/// `KAFKA_CFG_*` variables by mistake.
+const TOPOLOGY: [&str; 6] =
+    ["LISTENERS", "ADVERTISED_LISTENERS", "NODE_ID", "BROKER_ID", "PROCESS_ROLES", "ZOOKEEPER_CONNECT"];
 
+/// Only Bitnami's image reads these, but they are often left over in files for other images.
+const LEFTOVERS: [&str; 2] = ["KAFKA_KRAFT_CLUSTER_ID", "ALLOW_PLAINTEXT_LISTENER"];
+
+/// Whether the setup has any sign of Bitnami's image. That is enough to read the variables that only this image has.
+pub(super) fn may_be_its_setup(setup: &KafkaSetup<'_>) -> bool {
+    count_topology(setup, PREFIX) > 0 || LEFTOVERS.iter().any(|name| setup.variable(name).is_some())
+}
+
+/// Whether the image's data directory and default user apply, which needs more than a stray variable.
 pub(super) fn is_its_setup(setup: &KafkaSetup<'_>) -> bool {
-    MARKERS.iter().any(|name| setup.variable(name).is_some())
+    may_be_its_setup(setup) && count_topology(setup, PREFIX) >= count_topology(setup, "KAFKA_")
+}
+
+fn count_topology(setup: &KafkaSetup<'_>, prefix: &str) -> usize {
+    TOPOLOGY.iter().filter(|name| setup.variable(&format!("{prefix}{name}")).is_some()).count()
 }
 
 /// The image restores the underscore in these two listener names.
@@ -98,14 +104,15 @@ pub(super) fn read_client_auth(draft: &mut Draft, listener: &ListenerName) {
     draft.take(&variable);
 }
 
-/// The users that the image creates on a SASL listener. `has_defaults` adds its default user where the
-/// variables name none.
+/// The users that the image creates on a SASL listener. `has_defaults` adds its default user if the variables name none.
 pub(super) fn users(draft: &mut Draft, is_inter_broker: bool, has_defaults: bool) -> Passwords {
-    let mut users = read_users(draft, "client.users", "client.passwords", has_defaults);
-    users.extend(read_users(draft, "broker.user", "broker.password", false));
+    let mut users = read_users(draft, "client.users", "client.passwords");
+    users.extend(read_users(draft, "broker.user", "broker.password"));
     if is_inter_broker {
-        let has_defaults = has_defaults && !users.contains_key(DEFAULT_USER);
-        users.extend(read_users(draft, "inter.broker.user", "inter.broker.password", has_defaults));
+        users.extend(read_users(draft, "inter.broker.user", "inter.broker.password"));
+    }
+    if has_defaults && users.is_empty() {
+        users.insert(DEFAULT_USER.to_owned(), DEFAULT_PASSWORD.to_owned());
     }
     let warning = "a SASL listener accepts the default password of Bitnami's image: set KAFKA_CLIENT_PASSWORDS and \
                    KAFKA_INTER_BROKER_PASSWORD";
@@ -131,8 +138,8 @@ pub(super) fn remove_user_variables(draft: &mut Draft) {
     }
 }
 
-fn read_users(draft: &mut Draft, names_key: &str, passwords_key: &str, has_defaults: bool) -> Passwords {
-    if !has_defaults && !draft.has(names_key) && !draft.has(passwords_key) {
+fn read_users(draft: &mut Draft, names_key: &str, passwords_key: &str) -> Passwords {
+    if !draft.has(names_key) && !draft.has(passwords_key) {
         return Passwords::new();
     }
     // Only the lists of clients have separators, so the other passwords may contain any character.

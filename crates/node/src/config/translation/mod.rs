@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `draft` | the properties while they are translated, with their sources |
 //! | `images`, `bitnami` | the variables of the container images |
+//! | `syntax` | mistakes in `server.properties` that would silently change its meaning |
 //! | `topology` | the node's id, roles, voters and listeners |
 //! | `node_security` | the protection of the listeners that Kafka lacks |
 //! | `users` | SASL mechanisms, and users from JAAS |
@@ -16,6 +17,7 @@ mod draft;
 mod images;
 mod node_security;
 mod restrictions;
+mod syntax;
 #[cfg(test)]
 mod tests;
 mod topology;
@@ -32,6 +34,8 @@ use self::values::TranslatedProperty;
 use super::error::{ConfigError, ConfigErrors};
 use super::source::RawProperty;
 use super::{Config, Environment, build};
+
+const DEFAULT_LOG_DIR: &str = "/tmp/kafka-logs";
 
 /// The subdirectory of the first log directory in which a single node keeps the certificates that it generates.
 const CREDENTIALS_DIR: &str = "node-credentials";
@@ -96,31 +100,42 @@ impl Translation {
 }
 
 impl KafkaSetup<'_> {
+    /// Marks the data of a broker that became its own controller because its setup named none.
+    pub const OWN_CONTROLLER_MARKER: &'static str = "own-controller";
+
+    /// Whether the file has no properties, and nothing else describes the listeners.
+    pub fn is_blank(&self) -> bool {
+        java_properties::parse(&self.text).is_ok_and(|properties| properties.is_empty())
+            && self.overrides.is_empty()
+            && !self.environment.variables.iter().any(|(name, _)| name.ends_with("_LISTENERS"))
+    }
+
     /// Whether a config file that is not a valid TOML configuration is Kafka's, rather than TOML with a mistake.
     pub fn is_kafka_file(path: &Path, text: &str) -> bool {
-        const STRINGS: [&str; 5] =
-            ["log.dirs", "log.dir", "listeners", "controller.quorum.voters", "zookeeper.connect"];
         let has_extension = |wanted: &str| path.extension().is_some_and(|extension| extension == wanted);
         if has_extension("toml") {
             return false;
         }
         let properties = java_properties::parse(text).unwrap_or_default();
-        let mut strings = properties.iter().filter(|property| STRINGS.contains(&&*property.name)).peekable();
-        (strings.peek().is_some() || has_extension("properties"))
-            && !strings.any(|property| property.value.starts_with(['"', '\'', '[']))
+        let strings = properties.iter().filter(|property| syntax::STRINGS.contains(&&*property.name));
+        let (quoted, plain): (Vec<_>, Vec<_>) = strings.partition(|it| syntax::is_toml_string(&it.value));
+        plain.len() > quoted.len() || (plain.len() == quoted.len() && has_extension("properties"))
     }
 
     pub fn translate(&self) -> Result<Translation, ConfigErrors> {
         let mut draft = self.read().map_err(|error| ConfigErrors(vec![error]))?;
+        syntax::check(&draft, self)?;
         restrictions::check(&mut draft);
         values::rename(&mut draft);
         let mut has_inferred_quorum = false;
+        let mut supplied_listeners = Vec::new();
         let credentials = match topology::read(&mut draft, self) {
             Ok(topology) => {
                 has_inferred_quorum = topology.has_inferred_quorum;
                 users::translate(&mut draft, self, &topology);
                 let credentials = node_security::supply(&mut draft, self, &topology);
                 topology.write(&mut draft);
+                supplied_listeners = topology.supplied_listeners;
                 credentials
             }
             Err(error) => {
@@ -134,6 +149,10 @@ impl KafkaSetup<'_> {
         }
         let mut config = self.build(&properties)?;
         config.is_translated = true;
+        if self.is_container {
+            config.loopback_listeners = supplied_listeners;
+            config.warnings.extend(images::unused_volumes(self, &config.storage));
+        }
         config.warnings.append(&mut draft.warnings);
         Ok(Translation { config, credentials, has_inferred_quorum, properties })
     }

@@ -45,6 +45,7 @@ fn files(path: &Path) -> io::Result<String> {
             "KafkaServer { a.Krb5LoginModule required\n keyTab='/a\"b' principal='kafka/in@R'; };"
         }
         Some("/etc/kafka/secrets/creds") => "123456\n",
+        Some("/used/own-controller") => "",
         Some("/used/node-credentials/principal") => "stored\n",
         Some("/locked/node-credentials/principal") => return Err(io::ErrorKind::PermissionDenied.into()),
         _ => return Err(io::ErrorKind::NotFound.into()),
@@ -54,6 +55,15 @@ fn files(path: &Path) -> io::Result<String> {
 
 /// `variables` has a `NAME=VALUE` on each line.
 fn translate(text: &str, variables: &str, is_container: bool) -> Result<Translation, String> {
+    translate_with(text, variables, is_container, &files)
+}
+
+fn translate_with(
+    text: &str,
+    variables: &str,
+    is_container: bool,
+    read_file: &dyn Fn(&Path) -> io::Result<String>,
+) -> Result<Translation, String> {
     let variables = variables.lines().filter_map(|line| line.trim().split_once('='));
     let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let setup = KafkaSetup {
@@ -67,7 +77,7 @@ fn translate(text: &str, variables: &str, is_container: bool) -> Result<Translat
         prefers_generated_credentials: false,
         credentials_dir: None,
         random: 0xab,
-        read_file: &files,
+        read_file,
     };
     let translation = setup.translate().map_err(|errors| errors.to_string())?;
     let toml = translation.to_toml();
@@ -441,4 +451,79 @@ fn a_generated_principal_is_kept_and_never_replaced_silently() {
     let text = format!("{KRAFT}authorizer.class.name=StandardAuthorizer\n");
     assert_eq!(effective(&file(&format!("{text}log.dirs=/used")))["super.users"], "User:stored");
     assert!(refusal(&format!("{text}log.dirs=/locked")).contains("principal cannot be read"));
+}
+
+const CONFLUENT: &str = "KAFKA_NODE_ID=1\nKAFKA_LISTENERS=PLAINTEXT://:9092,CLIENT://:9095\n\
+                         KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,CLIENT:SASL_PLAINTEXT\n";
+
+#[test]
+fn a_stray_bitnami_variable_decides_neither_the_directory_nor_a_user() {
+    for stray in ["ALLOW_PLAINTEXT_LISTENER=yes", "KAFKA_KRAFT_CLUSTER_ID=a", "KAFKA_CFG_NODE_ID=1"] {
+        let config = container(&format!("{CONFLUENT}{stray}"));
+        assert_eq!(effective(&config)["log.dirs"], "/var/lib/kafka/data", "{stray}");
+        assert!(users(&config, "CLIENT").is_empty(), "{stray}");
+    }
+}
+
+#[test]
+fn data_outside_the_volume_is_still_found_and_gets_a_warning() {
+    for has_data in [false, true] {
+        let read_file = |path: &Path| match path.to_str() {
+            Some("/bitnami/kafka/data/vltava.meta") if has_data => Err(io::Error::other("it is binary")),
+            Some("/proc/self/mounts") => {
+                Ok("overlay / overlay rw\n/dev/a /var/lib/kafka/data ext4 rw\n".into())
+            }
+            _ => files(path),
+        };
+        let variables = format!("{CONFLUENT}ALLOW_PLAINTEXT_LISTENER=yes");
+        let config = translate_with("", &variables, true, &read_file).unwrap().config;
+        assert_eq!(effective(&config)["log.dirs"] == "/bitnami/kafka/data", has_data);
+        assert_eq!(config.warnings.concat().contains("not on the volume at /var/lib/kafka/data"), has_data);
+    }
+}
+
+#[test]
+fn the_default_user_is_never_added_to_named_ones() {
+    let setup = CONFLUENT.replace("KAFKA_", "KAFKA_CFG_") + "KAFKA_INTER_BROKER_LISTENER_NAME=CLIENT\n";
+    assert_eq!(users(&container(&setup), "CLIENT"), ["user=bitnami"]);
+    for named in [
+        "KAFKA_CLIENT_USERS=a\nKAFKA_CLIENT_PASSWORDS=1",
+        "KAFKA_INTER_BROKER_USER=a\nKAFKA_INTER_BROKER_PASSWORD=1",
+        "KAFKA_SASL_SERVER_USERS=a:1",
+    ] {
+        assert_eq!(users(&container(&format!("{setup}{named}")), "CLIENT"), ["a=1"], "{named}");
+    }
+}
+
+#[test]
+fn a_file_that_names_no_cluster_is_refused() {
+    for text in ["", "# Managed by a template", "num.partitions=3"] {
+        assert!(refusal(text).contains("check that the file is complete"), "{text}");
+    }
+    assert_eq!(effective(&file("log.dirs=/used"))["log.dirs"], "/used", "release 0.5.0 has started it");
+}
+
+#[test]
+fn a_mistake_in_the_syntax_is_named_in_one_error() {
+    for (line, expected) in [
+        ("log.dir=\"/data\"", "remove the quotes"),
+        ("ssl.endpoint.identification.algorithm=\"\"", "remove the quotes"),
+        ("log.retention.hours=168 # a week", "\"168 # a week\" is not a whole number"),
+        ("\u{a0}authorizer.class.name=StandardAuthorizer", "U+00A0"),
+    ] {
+        let text = format!("{KRAFT}{line}");
+        assert!(KafkaSetup::is_kafka_file(Path::new("server.properties"), &text), "{line}");
+        let error = refusal(&text);
+        assert!(error.contains(expected) && error.matches("server.properties").count() == 1, "{error}");
+    }
+}
+
+#[test]
+fn the_last_jaas_option_counts_and_a_password_that_java_misreads_gets_a_warning() {
+    let option = "-Djava.security.auth.login.config";
+    let variables =
+        format!("{CONFLUENT}KAFKA_SASL_ENABLED_MECHANISMS=PLAIN\nKAFKA_OPTS={option}=/no {option}=/jaas");
+    assert_eq!(users(&container(&variables), "CLIENT"), ["all=1"]);
+    let config = file(&format!("{KRAFT}{}", SASL.replace("1234", "é")));
+    assert!(config.warnings.concat().contains("of EXTERNAL is not ASCII"));
 }

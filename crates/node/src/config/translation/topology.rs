@@ -16,10 +16,10 @@ pub(super) const VOTERS: &str = "controller.quorum.voters";
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
 const CONTROLLER_NAMES: &str = "controller.listener.names";
-const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
+pub(super) const BOOTSTRAP_SERVERS: &str = "controller.quorum.bootstrap.servers";
 const INTER_BROKER_NAME: &str = "inter.broker.listener.name";
 const INTER_BROKER_PROTOCOL: &str = "security.inter.broker.protocol";
-const ZOOKEEPER: &str = "zookeeper.connect";
+pub(super) const ZOOKEEPER: &str = "zookeeper.connect";
 const CONTAINER_HOST: &str = "host.docker.internal";
 const KAFKA_PORT: u16 = 9092;
 
@@ -48,6 +48,8 @@ pub(super) struct Topology {
     pub has_inferred_quorum: bool,
     /// The listeners of the translated node.
     pub endpoints: Vec<Endpoint>,
+    /// Those of `GRPC` and `HTTP` that the setup does not name.
+    pub supplied_listeners: Vec<ListenerName>,
     /// `None` on a node that is not a broker.
     pub inter_broker: Option<Endpoint>,
     pub controller: ControllerListener,
@@ -149,18 +151,18 @@ pub(super) fn read(draft: &mut Draft, setup: &KafkaSetup<'_>) -> Result<Topology
         let advice = format!("list the controllers, as in {}=1@HOST:9093", draft.spelling(VOTERS));
         return Err(draft.error(VOTERS, "is missing, and this node is not a controller", advice));
     }
-    let wanted = [ListenerName::Grpc, ListenerName::Http];
-    for name in wanted.into_iter().filter(|name| roles.broker() || *name == ListenerName::Http) {
-        if !endpoints.iter().any(|endpoint| endpoint.name == name) {
-            endpoints.push(supplied(name));
-        }
-    }
+    let mut supplied_listeners = vec![ListenerName::Grpc, ListenerName::Http];
+    supplied_listeners.retain(|name| {
+        (roles.broker() || *name == ListenerName::Http) && !endpoints.iter().any(|it| it.name == *name)
+    });
+    endpoints.extend(supplied_listeners.iter().cloned().map(supplied));
     Ok(Topology {
         node_id,
         roles,
         voters,
         has_inferred_quorum,
         endpoints,
+        supplied_listeners,
         inter_broker,
         controller,
         protocols,

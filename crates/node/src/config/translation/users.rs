@@ -40,7 +40,7 @@ pub(super) fn translate(draft: &mut Draft, setup: &KafkaSetup<'_>, topology: &To
             let own_section = format!("{}.{SECTION}", endpoint.name.as_str().to_ascii_lowercase());
             let section = file.get(&own_section).or(file.get(SECTION)).map(Vec::as_slice);
             translate_kerberos(draft, setup, endpoint, section);
-            translate_users(draft, topology, endpoint, section);
+            translate_users(draft, setup, topology, endpoint, section);
             move_to_all_listeners(draft, endpoint);
         }
         if draft.dialect == Dialect::Bitnami {
@@ -107,6 +107,7 @@ fn translate_kerberos(
 
 fn translate_users(
     draft: &mut Draft,
+    setup: &KafkaSetup<'_>,
     topology: &Topology,
     endpoint: &Endpoint,
     section: Option<&[LoginModule]>,
@@ -127,8 +128,19 @@ fn translate_users(
     });
     if draft.dialect == Dialect::Bitnami && !draft.has(&key) {
         let is_inter_broker = topology.inter_broker.as_ref().is_some_and(|it| it.name == *listener);
-        let has_defaults = section.is_none() && topology.protocols.contains_key(listener);
+        let has_named_users = section.is_some()
+            || draft.has(&draft.name_for(listener, USERS))
+            || draft.has("first.user.name")
+            || jaas_keys(endpoint).any(|key| draft.has(&key));
+        let has_defaults =
+            bitnami::is_its_setup(setup) && !has_named_users && topology.protocols.contains_key(listener);
         users.extend(bitnami::users(draft, is_inter_broker, has_defaults));
+    }
+    if draft.text(&key).is_some_and(|text| !text.is_ascii()) {
+        draft.warnings.push(format!(
+            "a user or password of {listener} is not ASCII: Java clients read their properties files as Latin-1, so write such \
+             characters there as \\uXXXX"
+        ));
     }
     if users.keys().any(|name| name.contains(':')) {
         draft.refuse(&key, format!("a user of {listener} has a colon in its name"), "rename the user");
@@ -145,9 +157,15 @@ fn translate_users(
         ));
     }
     // The modules of the other mechanisms hold only a broker's own credentials, which certificates replace.
-    for mechanism in Mechanism::ALL.iter().filter(|mechanism| **mechanism != Mechanism::Gssapi) {
-        draft.take(&for_listener(listener, &format!("{}.{JAAS}", mechanism.name().to_ascii_lowercase())));
+    for key in jaas_keys(endpoint) {
+        draft.take(&key);
     }
+}
+
+/// A listener's JAAS properties for all mechanisms but Kerberos.
+fn jaas_keys(endpoint: &Endpoint) -> impl Iterator<Item = String> {
+    let mechanisms = Mechanism::ALL.iter().filter(|mechanism| **mechanism != Mechanism::Gssapi);
+    mechanisms.map(|it| for_listener(&endpoint.name, &format!("{}.{JAAS}", it.name().to_ascii_lowercase())))
 }
 
 fn plain_users(modules: &[LoginModule]) -> Result<Passwords, String> {
@@ -189,10 +207,11 @@ fn move_to_all_listeners(draft: &mut Draft, endpoint: &Endpoint) {
     }
 }
 
-/// The variable that has a JVM option, and the option's value.
+/// The variable that has a JVM option, and the option's value. As in the JVM, the last one counts.
 fn jvm_option<'a>(setup: &'a KafkaSetup<'_>, prefix: &str) -> Option<(&'static str, &'a str)> {
     ["KAFKA_OPTS", "EXTRA_ARGS", "JAVA_TOOL_OPTIONS"].into_iter().find_map(|variable| {
-        let mut options = setup.variable(variable)?.split_whitespace().map(|it| it.trim_matches(['"', '\'']));
+        let mut options =
+            setup.variable(variable)?.split_whitespace().rev().map(|it| it.trim_matches(['"', '\'']));
         Some((variable, options.find_map(|option| option.strip_prefix(prefix))?))
     })
 }
@@ -202,11 +221,13 @@ fn read_jaas_file(setup: &KafkaSetup<'_>) -> Result<JaasFile, ConfigError> {
     let Some((variable, path)) = jvm_option(setup, JAAS_OPTION) else { return Ok(JaasFile::new()) };
     let path = setup.working_dir.join(path.trim_start_matches('=').trim_start_matches("file:"));
     let text = (setup.read_file)(&path).map_err(|error| error.to_string());
-    text.and_then(|text| jaas::parse_file(&text).map_err(str::to_owned)).map_err(|reason| ConfigError {
-        origin: variable.to_owned(),
-        line: None,
-        key: None,
-        problem: format!("the JAAS file {} cannot be read: {reason}", path.display()),
-        advice: "correct the file, or its path".to_owned(),
+    text.and_then(|text| jaas::parse_file(&text).map_err(|error| error.to_string())).map_err(|reason| {
+        ConfigError {
+            origin: variable.to_owned(),
+            line: None,
+            key: None,
+            problem: format!("the JAAS file {} cannot be read: {reason}", path.display()),
+            advice: "correct the file, or its path".to_owned(),
+        }
     })
 }

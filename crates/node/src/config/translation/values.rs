@@ -6,6 +6,7 @@ use vltava_model::ClusterId;
 use vltava_model::configs::in_millis;
 
 use super::draft::{Draft, Entry, Source};
+use super::{DEFAULT_LOG_DIR, syntax};
 use crate::config::build::{resolve, without_secret};
 use crate::config::error::ValueError;
 use crate::config::property::{Property, PropertyGroup, PropertyKind, Value};
@@ -56,7 +57,7 @@ fn toml_value(setting: &Setting) -> String {
 pub(super) fn rename(draft: &mut Draft) {
     OLDER_NAMES.iter().for_each(|[old, new]| draft.copy(old, new));
     OLDER_NAMES.iter().for_each(|[old, _]| _ = draft.take(old));
-    draft.set_default("log.dirs", "/tmp/kafka-logs");
+    draft.set_default("log.dirs", DEFAULT_LOG_DIR);
     // A heartbeat interval was chosen for Kafka's session timeout.
     if draft.has("broker.heartbeat.interval.ms") {
         draft.set_default("broker.session.timeout.ms", "9000");
@@ -68,8 +69,14 @@ pub(super) fn rename(draft: &mut Draft) {
             let Some(property) = in_millis(name, table::find).filter(|it| !draft.has(it.name)) else {
                 continue;
             };
+            let text = draft.text(name).unwrap_or_default().to_owned();
+            let value = in_other_unit(name, &text);
+            if text.parse::<i64>().is_err() && property.kind.check(&value).is_err() && !is_tuning(property) {
+                let advice = syntax_advice(&text).unwrap_or("write only digits");
+                draft.refuse(name, format!("\"{text}\" is not a whole number"), advice);
+                continue;
+            }
             let Some(entry) = draft.take(name) else { continue };
-            let value = in_other_unit(name, entry.text());
             draft.entries.insert(property.name.to_owned(), Entry { value, ..entry });
         }
     }
@@ -107,7 +114,14 @@ pub(super) fn convert(draft: &mut Draft, working_dir: &Path) -> Vec<TranslatedPr
             Err(error) if is_tuning(property) => {
                 draft.warnings.push(format!("{shown} has no effect, because its value {}", error.problem));
             }
-            Err(error) => draft.refuse(&name, error.problem, error.advice),
+            Err(error) => {
+                let advice = syntax_advice(entry.text()).map(str::to_owned);
+                draft.refuse(
+                    &name,
+                    error.problem,
+                    advice.unwrap_or_else(|| error.advice.replace("\"\"", "nothing")),
+                );
+            }
         }
     }
     if !unused.is_empty() {
@@ -115,6 +129,12 @@ pub(super) fn convert(draft: &mut Draft, working_dir: &Path) -> Vec<TranslatedPr
     }
     properties.sort_by_key(|it| table::find(it.name).map(|property| property.group));
     properties
+}
+
+/// Advice for an invalid value that was written by the habits of another format.
+fn syntax_advice(value: &str) -> Option<&'static str> {
+    let comment = value.contains(" #").then_some("move the comment to a line of its own");
+    comment.or(syntax::is_toml_string(value).then_some(syntax::UNQUOTE))
 }
 
 /// Kafka's metadata log can be in a log directory, and this node's needs a directory of its own.
