@@ -3,21 +3,27 @@
 use std::io;
 use std::time::{Duration, SystemTime};
 
+use tokio::sync::watch;
 use vltava_commands::exit::{CliError, CliResult};
 use vltava_commands::node_args::ServerArgs;
 use vltava_commands::node_config::{self, NodeConfig};
 use vltava_commands::output;
 use vltava_node::config::Config;
 use vltava_node::fatal::FatalHandler;
+use vltava_node::health::Health;
 use vltava_node::limits::Descriptors;
 use vltava_node::shutdown::Shutdown;
-use vltava_node::{limits, notify, telemetry};
-use vltava_server::{Security, SecurityError, StartError, run_node};
+use vltava_node::{limits, notify, orphans, probe, telemetry};
+use vltava_server::{Security, SecurityError, StartError, check_creatable, run_node};
 
 use crate::allocator;
 
 pub fn run(args: ServerArgs) -> CliResult {
-    let loaded = node_config::load(&args, |config| Security::check(config).is_ok())?;
+    let loaded = node_config::load(
+        &args,
+        |config| Security::check(config).is_ok(),
+        |dir| check_creatable(dir).map_err(CliError::failed),
+    )?;
     if args.check {
         return check(&loaded, args.print_toml);
     }
@@ -28,6 +34,9 @@ pub fn run(args: ServerArgs) -> CliResult {
     let descriptors = Descriptors::share(limits::raise_open_files(), 1, config.limits.connections_max);
     let runtime = runtime(config.limits.network_threads)?;
     let result = runtime.block_on(serve(config, descriptors));
+    if let Err(error) = &result {
+        notify::status(&format!("cannot start: {error}"));
+    }
     runtime.shutdown_timeout(Duration::from_secs(5));
     result
 }
@@ -65,49 +74,75 @@ fn config_error(config: &Config, error: &SecurityError) -> CliError {
     CliError::usage(format!("{}: {error}", config.origin))
 }
 
+/// systemd restarts a node after a failure, but not after an error in its config.
+fn start_error(config: &Config, error: StartError) -> CliError {
+    match error {
+        // The clock may be wrong at boot, in either direction. Elsewhere an expired certificate is a config error.
+        StartError::Security(SecurityError::Certificate(error))
+            if error.source.is_not_yet_valid()
+                || (error.source.is_expired() && notify::is_under_systemd()) =>
+        {
+            CliError::failed(error)
+        }
+        StartError::Security(error) => config_error(config, &error),
+        StartError::Bind(error) if config.is_translated => CliError::failed(format!(
+            "{error}. GRPC, CONTROLLER and HTTP are supplied if `listeners` lacks them: to move one, add it there, as in \
+             HTTP://:8192"
+        )),
+        error => CliError::failed(error),
+    }
+}
+
 async fn serve(config: Config, descriptors: Descriptors) -> CliResult {
     let shutdown = Shutdown::new();
-    shutdown.on_signals().map_err(|error| CliError::failed(format!("signals cannot be handled: {error}")))?;
-    let node_id = config.node_id;
+    let handlers = shutdown.on_signals().and_then(|()| orphans::reap_if_init());
+    handlers.map_err(|error| CliError::failed(format!("signals cannot be handled: {error}")))?;
     let version = crate::VERSION;
-    tracing::info!(node = %node_id, version, config = %config.origin, roles = ?config.roles, "starting");
+    tracing::info!(
+        node = %config.node_id, version, config = %config.origin, roles = ?config.roles,
+        log_dirs = ?config.storage.log_dirs, "starting"
+    );
+    let state = watch::Sender::new("starting".to_owned());
+    if let Err(error) = probe::serve(state.subscribe()) {
+        tracing::warn!(%error, "`vltava probe` cannot reach this node: it needs /proc and Unix sockets");
+    }
     let started = run_node(config.clone(), version, descriptors, FatalHandler::process());
     let node = tokio::select! {
-        node = started => node.map_err(|error| match error {
-            StartError::Security(error) => config_error(&config, &error),
-            StartError::Bind(error) if config.is_translated => CliError::failed(format!(
-                "{error}. GRPC, CONTROLLER and HTTP are supplied if `listeners` lacks them: to move one, add it there, as in \
-                 HTTP://:8192"
-            )),
-            error => CliError::failed(error),
-        })?,
+        node = started => node.map_err(|error| start_error(&config, error))?,
         reason = shutdown.requested() => {
             tracing::info!("{reason} before the node had started");
             return Ok(());
         }
     };
     // Reported before the node is ready: otherwise `systemctl start` of the first node would wait for the
-    // others, which are started after it. `/health/ready` has the real state.
+    // others, which are started after it.
     notify::ready("waiting for the cluster");
+    let reporting = node.health().follow(|current| {
+        notify::status(&current);
+        state.send_replace(current);
+    });
     tokio::select! {
-        () = node.health().wait_ready() => {
-            tracing::info!("ready");
-            if config.is_translated {
-                // Testcontainers and start-up scripts wait for one of these phrases.
-                tracing::info!(
-                    "ready, in Kafka's words: Transitioning from RECOVERY to RUNNING; Kafka Server started; \
-                     [KafkaServer id={node_id}] started"
-                );
-            }
-            notify::status("ready");
-            shutdown.requested().await;
-        }
+        _ = async { tokio::join!(reporting, log_when_ready(node.health(), &config)) } => {}
         _ = shutdown.requested() => {}
     }
     notify::stopping();
+    state.send_replace("stopping".to_owned());
     node.stop().await;
     tracing::info!("stopped");
     Ok(())
+}
+
+async fn log_when_ready(health: &Health, config: &Config) {
+    health.wait_ready().await;
+    tracing::info!("ready");
+    if config.is_translated {
+        // Testcontainers and start-up scripts wait for one of these phrases.
+        tracing::info!(
+            "ready, in Kafka's words: Transitioning from RECOVERY to RUNNING; Kafka Server started; \
+             [KafkaServer id={}] started",
+            config.node_id
+        );
+    }
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ pub struct CertificateError {
     /// A listener, or [`OUTGOING`].
     of: String,
     #[source]
-    source: TlsError,
+    pub source: TlsError,
 }
 
 /// A listener whose certificate other nodes would refuse.

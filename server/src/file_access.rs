@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{Access, access};
 use rustix::io::Errno;
 use vltava_commitlog::directory;
-use vltava_node::config::StorageConfig;
+use vltava_node::config::{Roles, StorageConfig};
 
 /// A directory of the file system, which only root may open.
 const LOST_AND_FOUND: &str = "lost+found";
 
 #[derive(Debug, thiserror::Error)]
-#[error("this node runs as {user} and may not open {first}, which belongs to {owner}{others}: {remedy}, then start it again", first = .first.display())]
+#[error("this node runs as {user} and may not open {first}, which belongs to {owner}{others}: {remedy}, then start it again. For a container's volume, do that on the host, with the user id {uid}", uid = rustix::process::geteuid().as_raw(), first = .first.display())]
 pub struct ForbiddenFiles {
     user: String,
     first: PathBuf,
@@ -27,11 +27,28 @@ pub struct ForbiddenFiles {
 }
 
 /// Checks all files of a node. Other files in its directories are ignored.
-pub fn check(storage: &StorageConfig) -> Result<(), ForbiddenFiles> {
+pub fn check(storage: &StorageConfig, roles: Roles) -> Result<(), ForbiddenFiles> {
     for top in &storage.log_dirs {
         check_below(top, directory::is_own_name)?;
     }
-    check_below(&storage.metadata_dir, |name| name != LOST_AND_FOUND)
+    check_below(&storage.metadata_dir, |name| name != LOST_AND_FOUND)?;
+    // A broker starts if it can create any one of its directories. They come first, because one may contain the metadata.
+    let log_dirs = storage.log_dirs.iter().filter(|_| roles.broker());
+    log_dirs.map(|dir| check_creatable(dir)).reduce(Result::or).transpose()?;
+    if roles.controller() { check_creatable(&storage.metadata_dir) } else { Ok(()) }
+}
+
+/// Checks that this user may write to a directory or, if it does not exist, create it.
+pub fn check_creatable(dir: &Path) -> Result<(), ForbiddenFiles> {
+    let Some(existing) = dir.ancestors().find(|it| it.exists()) else { return Ok(()) };
+    check_below(existing, |_| false).map_err(|mut error| {
+        // The parent may be a directory of the system, whose owner must not change.
+        if existing != dir {
+            let user = rustix::process::geteuid().as_raw();
+            error.remedy = format!("run `install -d -o {user} {}` as root", dir.display());
+        }
+        error
+    })
 }
 
 fn check_below(top: &Path, is_own: impl Fn(&str) -> bool) -> Result<(), ForbiddenFiles> {

@@ -7,6 +7,7 @@ mod diagnostics;
 mod disk_metrics;
 mod file_access;
 mod healing_metrics;
+mod listeners;
 mod metrics;
 mod mounts;
 mod node;
@@ -15,5 +16,6 @@ mod reserved_port;
 mod schema_registry;
 mod security;
 
+pub use file_access::check_creatable;
 pub use node::{NodeHandle, StartError, run_node};
 pub use security::{Security, SecurityError};

@@ -7,10 +7,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, LocalBoxFuture};
+use futures_util::future::LocalBoxFuture;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use vltava_access::Access;
 use vltava_broker::{Broker, BrokerHandle};
@@ -18,8 +17,8 @@ use vltava_broker_core::options::{BrokerOptions, TieringOptions};
 use vltava_controller::{Controller, ControllerHandle};
 use vltava_model::NodeId;
 use vltava_model::locking::MutexExt;
-use vltava_node::bind::{self, BindError};
-use vltava_node::config::{Address, Config, ListenerName, Listeners};
+use vltava_node::bind::BindError;
+use vltava_node::config::{Config, ListenerName, Listeners};
 use vltava_node::fatal::{Fatal, FatalHandler};
 use vltava_node::health::{Component, Health, Readiness};
 use vltava_node::http::{self, Pages};
@@ -34,6 +33,7 @@ use vltava_storage::{FilePool, RealStorage, Storage};
 use super::console_access::ConsoleAccess;
 use super::disk_metrics::{self, DiskMetrics};
 use super::file_access::{self, ForbiddenFiles};
+use super::listeners::{HttpServer, open, open_with_loopback};
 use super::mounts::{self, MissingMounts};
 use super::reserved_port::ReservedPort;
 use super::security::{Security, SecurityError};
@@ -114,11 +114,6 @@ pub struct NodeHandle {
     _watchdog: Watchdog,
 }
 
-struct HttpServer {
-    stop: oneshot::Sender<()>,
-    task: JoinHandle<()>,
-}
-
 /// Starts a node. Its ports are bound when this returns; `health()` has its readiness. `descriptors`
 /// limits its open files and connections.
 pub fn run_node(
@@ -146,13 +141,14 @@ async fn start(
     let unmounted_dirs = wait_for_mounts(&config, &security).await?;
     let mut storage = config.storage.clone();
     storage.log_dirs.retain(|dir| !unmounted_dirs.contains(dir));
-    vltava_threads::offload_waiting(move || file_access::check(&storage)).await??;
+    let roles = config.roles;
+    vltava_threads::offload_waiting(move || file_access::check(&storage, roles)).await??;
     for warning in config.warnings.iter().chain(&security.warnings) {
         tracing::warn!(node = %config.node_id, "{warning}");
     }
     // Listeners first, so that a port in use is reported before any file is opened.
-    let http = open(&mut config, &ListenerName::Http).await?;
-    let grpc = open(&mut config, &ListenerName::Grpc).await?;
+    let http = open_with_loopback(&mut config, &ListenerName::Http).await?;
+    let grpc = open_with_loopback(&mut config, &ListenerName::Grpc).await?;
     let mut kafka = Vec::new();
     for name in config.listeners.kafka().cloned().collect::<Vec<_>>() {
         match open(&mut config, &name).await {
@@ -188,7 +184,8 @@ async fn start(
     // One each, since controller and broker follow the metadata by themselves.
     let control = control.map(|listener| (listener, security.access()));
     let grpc = grpc.map(|listener| (listener, security.access()));
-    let rules: Vec<Arc<Access>> = grpc.iter().chain(&control).map(|(_, access)| access.clone()).collect();
+    let of_broker = grpc.iter().map(|(_, access)| access.clone());
+    let rules: Vec<Arc<Access>> = of_broker.chain(control.iter().map(|(_, access)| access.clone())).collect();
     let metrics_check = rules.first().and_then(|access| security.metrics_check(access));
     let controller = SharedComponent::new(None);
     let console = console.map(|console| {
@@ -381,44 +378,6 @@ impl ControllerStarter {
         retiring.retire().await.map_err(vltava_controller::StartError::from)?;
         let listener = open(&mut self.config.clone(), &ListenerName::Controller).await?;
         self.start(listener.expect("a controller has this listener")).await
-    }
-}
-
-/// Opens a listener of the config. With port 0, the config gets the port that the system has chosen.
-async fn open(config: &mut Config, name: &ListenerName) -> Result<Option<TcpListener>, BindError> {
-    let Some(asked) = config.listeners.get(name).cloned() else {
-        return Ok(None);
-    };
-    let listener = bind::bind(name, &asked).await?;
-    let bound = bind::bound_address(&asked, &listener);
-    let advertised = config.advertised.get(name).filter(|address| address.port == 0);
-    if let Some(host) = advertised.map(|address| address.host.clone()) {
-        config.advertised.set(name.clone(), Address::new(host, bound.port));
-    }
-    config.listeners.set(name.clone(), bound);
-    Ok(Some(listener))
-}
-
-impl HttpServer {
-    /// `serve` gets a future that completes when the server is to stop.
-    fn spawn<F>(name: ListenerName, serve: impl FnOnce(BoxFuture<'static, ()>) -> F) -> Self
-    where
-        F: Future<Output = io::Result<()>> + Send + 'static,
-    {
-        let (stop, stopped) = oneshot::channel();
-        // A dropped sender also means stop.
-        let serving = serve(Box::pin(async { _ = stopped.await }));
-        let task = tokio::spawn(async move {
-            if let Err(error) = serving.await {
-                tracing::error!(%error, "the {name} listener failed");
-            }
-        });
-        Self { stop, task }
-    }
-
-    async fn close(self) {
-        let _ = self.stop.send(());
-        let _ = self.task.await;
     }
 }
 

@@ -39,7 +39,7 @@ def build(place: Path) -> Image:
     last_stage = (SOURCE / "Containerfile").read_text().split("\nFROM ")[-1]
     for line in last_stage.splitlines()[1:]:
         match line.split(" ", 1):
-            case ["#", _] | ["EXPOSE", _]:
+            case ["#" | "EXPOSE" | "HEALTHCHECK", _]:
                 pass
             case ["ARG" | "RUN", rest] if "PACKAGES" in rest:
                 pass  # The base has them.

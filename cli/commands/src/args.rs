@@ -70,6 +70,8 @@ pub enum Command {
     Dev(node_args::DevArgs),
     /// Run one node: controller, broker or both
     Server(node_args::ServerArgs),
+    /// Check that the node on this machine is live or ready
+    Probe(crate::probe::ProbeArgs),
     /// Create, describe, alter and delete topics
     Topics(topics::TopicsArgs),
     /// Produce one record per line of standard input
@@ -144,6 +146,7 @@ impl Command {
             self,
             Self::Dev(_)
                 | Self::Server(_)
+                | Self::Probe(_)
                 | Self::Security(_)
                 | Self::Inspect(_)
                 | Self::Completions(_)
@@ -235,7 +238,7 @@ mod tests {
         let mut cli = Cli::command();
         cli.build();
         for command in cli.get_subcommands_mut().filter(|command| command.get_name() != "help") {
-            let local = ["dev", "server", "security", "inspect", "completions"];
+            let local = ["dev", "server", "probe", "security", "inspect", "completions"];
             let hide_server_flag = local.contains(&command.get_name());
             let help = command.render_long_help().to_string();
             assert_eq!(help.contains("--server <"), !hide_server_flag, "{}", command.get_name());

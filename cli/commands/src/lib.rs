@@ -44,6 +44,7 @@ pub mod node_args;
 pub mod node_config;
 pub mod output;
 mod perf;
+mod probe;
 mod produce;
 mod producers;
 mod progress_line;
@@ -138,6 +139,7 @@ fn dispatch(program: &Program, cli: Cli, context: &Context, on_wait: impl FnMut(
         // These have their own runtime, or need none.
         Command::Server(args) => return (program.run_server)(args),
         Command::Dev(args) => return (program.run_dev)(args),
+        Command::Probe(args) => return run_on_new_runtime(probe::run(args, context)),
         Command::Inspect(args) => return inspect::run(args, context.format),
         Command::Completions(args) => return completions::run(&args, Cli::command()),
         Command::Context(args) => return contexts::run(&args, &cli.flags),

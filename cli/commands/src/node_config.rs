@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 use vltava_client_config::read_text;
 use vltava_node::config::{
-    Config, ConfigErrors, Environment, KafkaSetup, Setting, StorageConfig, Translation,
+    Config, ConfigErrors, ConfigFile, Environment, KafkaSetup, Setting, StorageConfig, Translation,
 };
 
 use crate::exit::{CliError, CliResult};
@@ -19,9 +19,6 @@ use crate::security::generate_node_credentials;
 /// Every log directory that a broker has used has the first file, and every controller's directory the second.
 const LOG_DIR_MARKER: &str = "vltava.meta";
 const METADATA_MARKER: &str = "identity";
-
-/// Marks the data of a broker that became its own controller because its setup named none.
-const OWN_CONTROLLER_MARKER: &str = "own-controller";
 
 /// Kafka writes the first when it formats a directory, and the second on a controller.
 const KAFKA_MARKERS: [&str; 2] = ["meta.properties", "__cluster_metadata-0"];
@@ -58,23 +55,31 @@ impl MarkerSearch {
     }
 }
 
-/// `can_connect` tells whether nodes with a configuration's certificates would accept each other.
-pub fn load(args: &ServerArgs, can_connect: impl Fn(&Config) -> bool) -> CliResult<NodeConfig> {
+/// `can_connect` tells whether nodes with a configuration's certificates would accept each other. `check_access` explains
+/// wrong permissions before anything is written.
+pub fn load(
+    args: &ServerArgs,
+    can_connect: impl Fn(&Config) -> bool,
+    check_access: impl Fn(&Path) -> CliResult,
+) -> CliResult<NodeConfig> {
     let environment = Environment::of_process();
     let mut markers = MarkerSearch::default();
     let text = match &args.config {
         Some(path) if args.kafka_environment => read_text(path)
             .map_err(|error| CliError::usage(format!("{}: cannot be read: {error}", path.display())))?,
-        Some(path) => match load_toml(path, args, &environment) {
-            Ok(mut config) => {
-                check_directories(&config, &mut markers)?;
-                config.warnings.extend(markers.warnings);
-                return Ok(NodeConfig { config, toml: None, _credentials: None });
+        Some(path) => {
+            let file = ConfigFile::read(path).map_err(CliError::usage)?;
+            let overrides =
+                args.overrides.iter().map(|(name, value)| (name.clone(), Setting::from_text(value)));
+            match file.parse_toml(overrides.collect(), &environment) {
+                Ok(mut config) => {
+                    check_directories(&config, &mut markers)?;
+                    config.warnings.extend(markers.warnings);
+                    return Ok(NodeConfig { config, toml: None, _credentials: None });
+                }
+                Err(errors) => file.kafka_text().ok_or_else(|| CliError::usage(errors))?,
             }
-            Err(errors) => read_regular_file(path)
-                .filter(|text| KafkaSetup::is_kafka_file(path, text))
-                .ok_or_else(|| CliError::usage(errors))?,
-        },
+        }
         None => String::new(),
     };
     let mut setup = KafkaSetup {
@@ -90,6 +95,12 @@ pub fn load(args: &ServerArgs, can_connect: impl Fn(&Config) -> bool) -> CliResu
         random: rand::random(),
         read_file: &read_text,
     };
+    if args.config.is_some() && setup.is_blank() {
+        return Err(CliError::usage(format!(
+            "{} sets no properties: check the template or the mount that should have supplied it",
+            setup.origin
+        )));
+    }
     let mut translation = setup.translate().map_err(CliError::usage)?;
     // Kafka accepts certificates that nodes do not, such as those without the host's name.
     let has_own_certificates =
@@ -99,6 +110,9 @@ pub fn load(args: &ServerArgs, can_connect: impl Fn(&Config) -> bool) -> CliResu
         translation = setup.translate().map_err(CliError::usage)?;
     }
     check_directories(&translation.config, &mut markers)?;
+    if !args.check && (translation.has_inferred_quorum || translation.credentials.is_some()) {
+        check_access(&translation.config.storage.log_dirs[0])?;
+    }
     check_quorum(&translation, args.check, &mut markers)?;
     let toml = Some(translation.to_toml());
     let mut temporary = None;
@@ -115,16 +129,6 @@ pub fn load(args: &ServerArgs, can_connect: impl Fn(&Config) -> bool) -> CliResu
     Ok(NodeConfig { config, toml, _credentials: temporary })
 }
 
-/// A pipe cannot be read a second time. The TOML reader has reported why a file is unreadable.
-fn read_regular_file(path: &Path) -> Option<String> {
-    path.is_file().then(|| read_text(path).ok()).flatten()
-}
-
-fn load_toml(path: &Path, args: &ServerArgs, environment: &Environment) -> Result<Config, ConfigErrors> {
-    let overrides = args.overrides.iter().map(|(name, value)| (name.clone(), Setting::from_text(value)));
-    Config::load_with(path, overrides.collect(), environment)
-}
-
 /// Brokers that have each started as their own controller would remain separate clusters after they are given
 /// common voters, and all would report that they are ready.
 fn check_quorum(
@@ -133,9 +137,9 @@ fn check_quorum(
     markers: &mut MarkerSearch,
 ) -> CliResult {
     let dir = &config.storage.log_dirs[0];
-    let marker = dir.join(OWN_CONTROLLER_MARKER);
+    let marker = dir.join(KafkaSetup::OWN_CONTROLLER_MARKER);
     let has_metadata = markers.find(&config.storage.metadata_dir, METADATA_MARKER);
-    let is_marked = markers.find(dir, OWN_CONTROLLER_MARKER);
+    let is_marked = markers.find(dir, KafkaSetup::OWN_CONTROLLER_MARKER);
     let has_other_voters = config.voters.iter().any(|voter| voter.id != config.node_id);
     if has_other_voters && has_metadata == Some(true) && is_marked == Some(true) {
         return Err(CliError::usage(format!(

@@ -7,6 +7,7 @@ use std::time::Duration;
 use rustix::io::Errno;
 use rustix::net::sockopt::set_ipv6_v6only;
 use tokio::net::{TcpListener, TcpSocket};
+use vltava_transport::Listener;
 
 use crate::config::{Address, ListenerName};
 
@@ -77,6 +78,21 @@ async fn bind_all(port: u16) -> io::Result<TcpListener> {
     }
 }
 
+/// Also accepts connections at the same port of 127.0.0.1, if the listener is bound to one other address.
+pub async fn with_loopback(listener: TcpListener) -> Listener {
+    let address =
+        listener.local_addr().ok().filter(|it| !it.ip().is_unspecified() && it.ip() != Ipv4Addr::LOCALHOST);
+    let Some(port) = address.map(|address| address.port()) else { return listener.into() };
+    match TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await {
+        Ok(loopback) => Listener::Both(Box::new(loopback.into()), Box::new(listener.into())),
+        // Another container in the host's network may have the port.
+        Err(error) => {
+            tracing::warn!(%error, "this node cannot be reached at 127.0.0.1:{port}");
+            listener.into()
+        }
+    }
+}
+
 /// The address of an open listener, with the port that the system chose if `configured` has port 0.
 pub fn bound_address(configured: &Address, listener: &TcpListener) -> Address {
     let port = listener.local_addr().map_or(configured.port, |address| address.port());
@@ -96,7 +112,10 @@ fn explain(address: &Address, error: &io::Error) -> String {
             format!("port {port} may not be opened by this user; choose one above 1023 in `listeners`")
         }
         io::ErrorKind::AddrNotAvailable => {
-            format!("{} is not an address of this machine; correct `listeners`", address.host)
+            format!(
+                "{} is not an address of this machine; correct `listeners`, unless it is yet to be assigned",
+                address.host
+            )
         }
         _ => format!("{error}; correct `listeners`"),
     }
@@ -139,5 +158,20 @@ mod tests {
     async fn an_address_of_another_machine_is_explained() {
         let error = bind(&ListenerName::Grpc, &Address::new("192.0.2.1", 0)).await.unwrap_err().to_string();
         assert!(error.contains("not an address of this machine"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_listener_with_loopback_accepts_at_both_addresses() {
+        // This keeps the system from giving the port to another socket.
+        let reservation = TcpSocket::new_v4().unwrap();
+        reservation.set_reuseaddr(true).unwrap();
+        reservation.bind((Ipv4Addr::LOCALHOST, 0).into()).unwrap();
+        let port = reservation.local_addr().unwrap().port();
+        let listener = TcpListener::bind(("127.0.0.2", port)).await.unwrap();
+        let mut incoming = with_loopback(listener).await.incoming(vltava_transport::ConnectionLimits::new(2));
+        for host in ["127.0.0.2", "127.0.0.1"] {
+            let _client = TcpStream::connect((host, port)).await.unwrap();
+            assert!(tokio_stream::StreamExt::next(&mut incoming).await.unwrap().is_ok());
+        }
     }
 }

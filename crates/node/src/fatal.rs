@@ -66,9 +66,11 @@ impl Fatal {
     pub const fn advice(self) -> &'static str {
         match self {
             Self::MetadataReplay => "keep the data as it is and report this with the log",
-            Self::MetadataStorage => "check the disk of `metadata.log.dir`",
+            Self::MetadataStorage => {
+                "check the disk of `metadata.log.dir`, and remount it if it has become read-only"
+            }
             Self::Raft | Self::Controller | Self::Broker => "fix that cause, then restart the node",
-            Self::LogDirs => "check the disks of `log.dirs`",
+            Self::LogDirs => "check the disks of `log.dirs`, and remount those that have become read-only",
             Self::ForeignData => "correct `log.dirs`, `metadata.log.dir`, `node.id` or `cluster.id`",
             Self::DuplicateNode => "give each node its own `node.id`",
             Self::LostTask | Self::Bug => "start the node again and report this with the log",
@@ -102,7 +104,11 @@ type Hook = dyn Fn(Fatal, &str) + Send + Sync;
 impl FatalHandler {
     /// Ends the process.
     pub fn process() -> Self {
-        Self::hook(|fatal, _| std::process::exit(fatal.exit_code().into()))
+        Self::hook(|fatal, _| {
+            // A hung disk can keep the process from ending for a long time.
+            crate::notify::status(&format!("stopping at once: {fatal}"));
+            std::process::exit(fatal.exit_code().into())
+        })
     }
 
     /// Calls `hook` instead. If it returns, the caller of [`Self::die`] continues and has to stop by itself.

@@ -75,6 +75,21 @@ impl Health {
         HealthReport { ready: all_ready(&parts), components: components.collect() }
     }
 
+    /// Calls `report` with the node's state in one line, at once and after each change. Never returns.
+    pub async fn follow(&self, mut report: impl FnMut(String)) {
+        let mut changes = self.parts.subscribe();
+        changes.mark_changed();
+        while changes.changed().await.is_ok() {
+            let HealthReport { ready, components } = self.report();
+            let reasons =
+                components.into_iter().filter_map(|(name, it)| Some(format!("{name}: {}", it.reason?)));
+            report(match ready {
+                true => crate::probe::READY.to_owned(),
+                false => format!("not ready: {}", Vec::from_iter(reasons).join("; ")),
+            });
+        }
+    }
+
     /// Waits until every part is ready.
     pub async fn wait_ready(&self) {
         // The sender lives in `self`, so the wait cannot fail.

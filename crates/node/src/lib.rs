@@ -13,6 +13,8 @@
 //! | [`shutdown`] | SIGTERM and SIGINT, and graceful shutdown |
 //! | [`fatal`] | fatal failures and their exit codes |
 //! | [`notify`] | notifications to systemd |
+//! | [`probe`] | the node's state for commands on the same machine |
+//! | [`orphans`] | the duty of a container's first process |
 //! | [`outage`] | rate-limited logging of a lasting failure |
 //! | [`watchdog`] | detection of blocked runtime workers |
 //!
@@ -29,7 +31,9 @@ pub mod limits;
 pub mod memory;
 pub mod metrics;
 pub mod notify;
+pub mod orphans;
 pub mod outage;
+pub mod probe;
 pub mod shutdown;
 pub mod telemetry;
 pub mod watchdog;

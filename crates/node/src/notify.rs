@@ -17,8 +17,12 @@ pub fn status(status: &str) {
     send(&[NotifyState::Status(status)]);
 }
 
+pub fn is_under_systemd() -> bool {
+    std::env::var_os("NOTIFY_SOCKET").is_some()
+}
+
 fn send(state: &[NotifyState<'_>]) {
-    if std::env::var_os("NOTIFY_SOCKET").is_none() {
+    if !is_under_systemd() {
         return;
     }
     if let Err(error) = sd_notify::notify(state) {

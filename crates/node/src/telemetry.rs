@@ -60,7 +60,7 @@ pub fn init(format: LogFormat, default_level: &str) -> Result<(), TelemetryError
     let directives = filter.to_string();
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(Output)
+        .with_writer(Output { is_journal: is_journal() })
         .with_timer(SystemTime)
         .with_ansi(std::io::stderr().is_terminal());
     let (loggers, result) = match format {
@@ -118,22 +118,44 @@ impl RecentLines {
 }
 
 /// Standard error, and [`RECENT`].
-struct Output;
+struct Output {
+    is_journal: bool,
+}
+
+/// Whether standard error goes to journald. The variable is also inherited by processes whose output is redirected.
+fn is_journal() -> bool {
+    let stream = rustix::fs::fstat(io::stderr()).map(|it| format!("{}:{}", it.st_dev, it.st_ino));
+    stream.is_ok_and(|stream| std::env::var("JOURNAL_STREAM") == Ok(stream))
+}
+
+/// journald takes a line's syslog priority from this prefix, and removes it.
+fn priority_prefix(level: Level) -> &'static [u8] {
+    match level {
+        Level::ERROR => b"<3>",
+        Level::WARN => b"<4>",
+        Level::INFO => b"<6>",
+        _ => b"<7>",
+    }
+}
 
 /// Gets one whole line with each write.
 struct LineWriter {
     is_kept: bool,
+    prefix: Option<&'static [u8]>,
 }
 
 impl MakeWriter<'_> for Output {
     type Writer = LineWriter;
 
     fn make_writer(&self) -> LineWriter {
-        LineWriter { is_kept: false }
+        LineWriter { is_kept: false, prefix: None }
     }
 
     fn make_writer_for(&self, line: &Metadata<'_>) -> LineWriter {
-        LineWriter { is_kept: is_kept(*line.level(), line.target()) }
+        LineWriter {
+            is_kept: is_kept(*line.level(), line.target()),
+            prefix: self.is_journal.then(|| priority_prefix(*line.level())),
+        }
     }
 }
 
@@ -147,7 +169,11 @@ impl Write for LineWriter {
         if self.is_kept {
             recent().push(line);
         }
-        io::stderr().write_all(line).map(|()| line.len())
+        let prefixed = self.prefix.map(|prefix| {
+            Vec::from_iter(line.split_inclusive(|byte| *byte == b'\n').flat_map(|part| [prefix, part]))
+                .concat()
+        });
+        io::stderr().write_all(prefixed.as_deref().unwrap_or(line)).map(|()| line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -28,6 +28,8 @@ pub trait Accept: Send {
 pub enum Listener {
     Tcp(TcpListener),
     Other(Box<dyn Accept>),
+    /// The connections of both, which must not have TLS of their own. The first has priority.
+    Both(Box<Listener>, Box<Listener>),
     /// Adds TLS to the connections of another listener: see [`Listener::with_tls`].
     Tls(Box<Listener>, ServerTls),
 }
@@ -36,6 +38,7 @@ impl std::fmt::Debug for Listener {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Tcp(listener) => f.debug_tuple("Tcp").field(listener).finish(),
+            Self::Both(first, second) => f.debug_tuple("Both").field(first).field(second).finish(),
             Self::Other(_) => f.write_str("Other"),
             Self::Tls(listener, tls) => f.debug_tuple("Tls").field(listener).field(tls).finish(),
         }
@@ -65,7 +68,7 @@ impl Listener {
     pub fn incoming(self, limits: ConnectionLimits) -> Incoming {
         let tls = match &self {
             Self::Tls(_, tls) => Some(tls.clone()),
-            Self::Tcp(_) | Self::Other(_) => None,
+            Self::Tcp(_) | Self::Other(_) | Self::Both(..) => None,
         };
         Incoming {
             listener: self,
@@ -92,6 +95,10 @@ impl Listener {
             Self::Other(listener) => {
                 listener.poll_accept(context).map_ok(|stream| (Socket::Other(stream), None))
             }
+            Self::Both(first, second) => match first.poll_accept(context) {
+                Poll::Pending => second.poll_accept(context),
+                ready => ready,
+            },
             Self::Tls(listener, _) => listener.poll_accept(context),
         }
     }

@@ -69,6 +69,10 @@ impl Cluster {
         cli::run(&self.servers(), &args, b"")
     }
 
+    pub fn pid(&self, id: u32) -> u32 {
+        self.processes.pid(id).expect("the node is running")
+    }
+
     pub fn log(&self, id: u32) -> String {
         self.processes.log(id)
     }
@@ -82,7 +86,7 @@ impl Cluster {
     pub fn cpu_time(&self, id: u32) -> std::time::Duration {
         /// Linux reports 100 ticks per second to user space.
         const TICK_MS: u64 = 10;
-        let pid = self.processes.pid(id).expect("the node is running");
+        let pid = self.pid(id);
         let stat = self.or_panic(fs::read_to_string(format!("/proc/{pid}/stat")));
         let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
         let ticks: u64 =
@@ -92,14 +96,14 @@ impl Cluster {
 
     /// The paths of a running node's open files.
     pub fn open_files(&self, id: u32) -> Vec<std::path::PathBuf> {
-        let pid = self.processes.pid(id).expect("the node is running");
+        let pid = self.pid(id);
         let descriptors = self.or_panic(fs::read_dir(format!("/proc/{pid}/fd")));
         descriptors.flatten().filter_map(|entry| fs::read_link(entry.path()).ok()).collect()
     }
 
     /// A running node's peak resident memory, in KiB.
     pub fn peak_memory(&self, id: u32) -> u64 {
-        let pid = self.processes.pid(id).expect("the node is running");
+        let pid = self.pid(id);
         let status = self.or_panic(fs::read_to_string(format!("/proc/{pid}/status")));
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
         peak.and_then(|kib| kib.parse().ok()).expect("the status has VmHWM")

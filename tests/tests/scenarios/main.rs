@@ -172,6 +172,7 @@ mod store_identity;
 mod streams;
 mod streams_groups;
 mod subscribers;
+mod supervisors;
 mod tier_figures;
 mod tiered_groups;
 mod tiered_restores;

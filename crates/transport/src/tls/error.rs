@@ -15,6 +15,16 @@ pub struct TlsError {
     pub(super) problem: Problem,
 }
 
+impl TlsError {
+    pub fn is_not_yet_valid(&self) -> bool {
+        matches!(self.problem, Problem::NotYetValid { .. })
+    }
+
+    pub fn is_expired(&self) -> bool {
+        matches!(self.problem, Problem::Expired { .. })
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Problem {
     #[error("there is no such file")]
