@@ -111,7 +111,7 @@ impl Certificates {
             |name: &ListenerName| !matches!(name, ListenerName::Grpc | ListenerName::Controller);
         let listeners = self.listeners.iter().filter(|(name, _)| for_clients(name));
         let misnamed = |(name, tls): (&ListenerName, &ServerTls)| {
-            let address = advertised.get(name)?.to_string();
+            let address = advertised.get(name).filter(|address| !address.is_wildcard())?.to_string();
             let cause = tls.check_name(&address).err()?;
             Some(format!("clients that call {name} at {address} refuse its certificate: {cause}"))
         };

@@ -59,7 +59,8 @@ pub async fn wait(config: &Config, readiness: &Component) -> MissingMounts {
             // systemd would otherwise end the start after its timeout.
             notify::ready(&why);
             tracing::warn!(
-                "{why}: mount it, or remove the path from `mount.points` if the data is not on a volume"
+                "{why}: mount it, or remove the path from `mount.points` if the data is not on a volume. The installer \
+                 sets that in the systemd drop-in mounts.conf"
             );
         }
         tokio::time::sleep(POLL_INTERVAL).await;

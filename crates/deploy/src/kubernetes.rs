@@ -12,10 +12,16 @@ use crate::{DeployError, DeployResult, Progress};
 const SELECTOR: &str = "--selector=app.kubernetes.io/name=vltava";
 /// An annotation of the StatefulSet: the revision that is being rolled out, and the UIDs of the pods to replace.
 const PENDING: &str = "vltava-rollout";
+const CANNOT_RESUME: &str = "an interrupted rollout will start over: to resume one, you need permission to list ConfigMaps, and to \
+    list and patch StatefulSets";
 
 pub fn roll_out(kubectl_flags: &[String], accepts_pauses: bool, progress: Progress) -> DeployResult {
-    let listing =
+    let mut listing =
         kubectl(kubectl_flags, &["get", "statefulsets,configmaps,pods", SELECTOR, "--output=json"])?;
+    if is_forbidden(&listing) {
+        progress.note(CANNOT_RESUME);
+        listing = kubectl(kubectl_flags, &["get", "pods", SELECTOR, "--output=json"])?;
+    }
     if listing.code != Some(0) {
         return Err(DeployError::refused(listing.stderr));
     }
@@ -26,7 +32,7 @@ pub fn roll_out(kubectl_flags: &[String], accepts_pauses: bool, progress: Progre
             "no pods of Vltava were found: check --namespace and --context".into(),
         ));
     }
-    let fleet = &Pods { kubectl_flags, objects };
+    let fleet = &Pods { kubectl_flags, objects, progress };
     Rollout {
         fleet,
         members: &members,
@@ -38,6 +44,10 @@ pub fn roll_out(kubectl_flags: &[String], accepts_pauses: bool, progress: Progre
     .run()?;
     progress.report("all pods were replaced");
     Ok(())
+}
+
+fn is_forbidden(output: &ProgramOutput) -> bool {
+    output.code != Some(0) && output.stderr.contains("(Forbidden)")
 }
 
 fn kubectl(flags: &[String], arguments: &[&str]) -> DeployResult<ProgramOutput> {
@@ -124,6 +134,7 @@ impl ObjectList {
 struct Pods<'a> {
     kubectl_flags: &'a [String],
     objects: ObjectList,
+    progress: Progress,
 }
 
 impl Pods<'_> {
@@ -164,7 +175,13 @@ impl Fleet for Pods<'_> {
     fn record_pending(&self, nodes: &[u32]) -> DeployResult {
         let uids: Vec<&str> = nodes.iter().map(|node| self.metadata(*node).uid.as_str()).collect();
         let record = format!("{PENDING}={}:{}", self.objects.revision(), uids.join(","));
-        self.change(&["annotate", "statefulsets", SELECTOR, "--overwrite", &record])
+        let output =
+            kubectl(self.kubectl_flags, &["annotate", "statefulsets", SELECTOR, "--overwrite", &record])?;
+        if is_forbidden(&output) {
+            self.progress.note(CANNOT_RESUME);
+            return Ok(());
+        }
+        output.require_success("kubectl failed").map(drop)
     }
 
     fn restart(&self, nodes: &[u32]) -> DeployResult {

@@ -56,6 +56,11 @@ impl Broker {
         self.state == "active"
     }
 
+    /// Only the broker itself can describe its directories.
+    pub fn is_reachable(&self) -> bool {
+        self.log_dirs.is_some()
+    }
+
     pub fn failed_directories(&self) -> Vec<&str> {
         self.log_dirs.iter().flatten().filter(|dir| dir.failed).map(|dir| dir.path.as_str()).collect()
     }
@@ -65,6 +70,8 @@ impl Broker {
 pub struct LogDirectory {
     pub path: String,
     pub failed: bool,
+    #[serde(default)]
+    pub log_bytes: u64,
 }
 
 #[derive(Deserialize)]

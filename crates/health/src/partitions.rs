@@ -162,7 +162,7 @@ impl<'a> Partitions<'a> {
         let nodes = writable().map(Partition::spare_brokers).min()?;
         let tight: Vec<_> = writable().filter(|it| it.spare_brokers() == nodes).collect();
         let need = if tight.len() == 1 { "needs" } else { "need" };
-        let what = match tight.iter().any(|it| it.has_spare_replica()) {
+        let what = match tight.iter().any(|it| it.has_spare_replica() && it.min_insync.racks > 1) {
             true => "the only in-sync replica of a rack for min.insync.racks",
             false => "each replica that is in sync",
         };

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use super::facts::HostFacts;
 use super::inventory::Node;
-use super::properties::Properties;
+use super::properties::{CONFIG_DIR, Properties};
+use crate::reports::{BrokerList, QuorumReport};
 
 /// Well above the time that an SSH command takes, which the measurement includes.
 const CLOCK_SKEW_MAX_SECONDS: i64 = 60;
@@ -102,13 +103,14 @@ fn check_new_directories(host: &Candidate<'_>) -> Option<String> {
     let installed = host.facts.config.as_ref().map(Properties::data_dirs).unwrap_or_default();
     host.facts.directories_of(host.config).filter(|dir| !installed.contains(&dir.path)).find_map(|dir| {
         let path = dir.path.display();
-        match PRIVATE_DIRS.iter().any(|private| dir.real_path.starts_with(private)) {
-            true => {
-                Some(format!("systemd would delete {path} whenever the node stops: choose another directory"))
-            }
-            false => {
-                host.facts.fault_of(dir).map(|fault| format!("{fault}: mount a working disk for {path}"))
-            }
+        if PRIVATE_DIRS.iter().any(|private| dir.real_path.starts_with(private)) {
+            Some(format!("systemd would delete {path} whenever the node stops: choose another directory"))
+        } else if dir.real_path.starts_with(CONFIG_DIR) {
+            Some(format!("{path} is among the node's config files: name an absolute path on a data disk"))
+        } else if dir.is_foreign && dir.node_id.is_none() {
+            Some(format!("{path} belongs to root and has other files: name a new directory"))
+        } else {
+            host.facts.fault_of(dir).map(|fault| format!("{fault}: mount a working disk for {path}"))
         }
     })
 }
@@ -150,6 +152,33 @@ fn check_security_mode(host: &Candidate<'_>, hosts: &[Candidate<'_>]) -> Option<
     })
 }
 
+/// A config must not drop a role or a log directory while the cluster counts on it.
+pub fn check_removals(
+    id: u32,
+    config: &Properties,
+    brokers: &BrokerList,
+    quorum: &QuorumReport,
+) -> Option<String> {
+    if !config.has_role("broker") && brokers.find(id).is_some() {
+        return Some(format!(
+            "node {id} would no longer be a broker: run `vltava brokers decommission {id}` first"
+        ));
+    }
+    let kept = config.log_dirs();
+    let mut used = brokers.find(id).into_iter().flat_map(|broker| broker.log_dirs.iter().flatten());
+    if let Some(dir) =
+        used.find(|dir| !dir.failed && dir.log_bytes > 0 && !kept.contains(&dir.path.clone().into()))
+    {
+        return Some(format!(
+            "node {id} has replicas in {}: keep it in log.dirs until `vltava brokers move-replica` has moved them. To abandon \
+             them, run `deploy/cluster down {id}` first",
+            dir.path
+        ));
+    }
+    (!config.has_role("controller") && quorum.voters.iter().any(|voter| voter.id == id))
+        .then(|| format!("node {id} would no longer be a controller: run `vltava quorum remove {id}` first"))
+}
+
 /// `version` is the output of `vltava --version`. Up to 0.6, a release's minor version is its highest level.
 pub fn check_release(version: &str, feature_level: u32) -> Option<String> {
     let minor: u32 = version.split(' ').nth(1)?.strip_prefix("0.")?.split('.').next()?.parse().ok()?;
@@ -188,7 +217,7 @@ mod tests {
             config: Some(old.config(node, &Properties::default())),
             directories: DirectoryFacts::parse_all(&format!(
                 "path=/a\nnode.id={0}\ncluster.id=x\n\npath=/a/__metadata\nnode.id={0}\n\npath=/b\nreal=/b\n\n\
-                 path=/c\nreal=/c\n\npath=/link\nreal=/tmp/v\n\n",
+                 path=/c\nreal=/c\n\npath=/link\nreal=/tmp/v\n\npath=/etc/vltava/d\nreal=/etc/vltava/d\n\n",
                 node.id
             )),
             ..HostFacts::default()
@@ -219,6 +248,11 @@ mod tests {
                 "mounted at /c",
             ),
             (problems("log.dirs = '/a,/link'", |_| {}), "would delete /link"),
+            (problems("log.dirs = '/a,d'", |_| {}), "an absolute path"),
+            (
+                problems("log.dirs = '/a,/c'", |hosts| hosts[0].directories[3].is_foreign = true),
+                "has other files",
+            ),
             (problems(TLS, |_| {}), "with TLS"),
         ] {
             assert!(found.contains(expected) && found.lines().count() == 1, "{expected}: {found}");
@@ -252,5 +286,32 @@ mod tests {
                 .unwrap();
         assert!(may_authorize(&config, "CN=a,O=b") && may_authorize(&config, "CN=c"));
         assert!(!may_authorize(&config, "CN=a"));
+    }
+
+    #[test]
+    fn a_role_that_the_cluster_counts_on_is_kept() {
+        let brokers =
+            serde_json::from_str(r#"{"brokers": [{"id": 1, "state": "active", "endpoints": []}]}"#).unwrap();
+        let quorum =
+            serde_json::from_str(r#"{"voters": [{"id": 1, "directory_id": ""}], "observers": []}"#).unwrap();
+        for (role, remedy) in [("controller", "decommission 1"), ("broker", "quorum remove 1")] {
+            let config = Properties::parse(&format!("process.roles = '{role}'")).unwrap();
+            assert!(check_removals(1, &config, &brokers, &quorum).unwrap().contains(remedy));
+            assert_eq!(check_removals(2, &config, &brokers, &quorum), None);
+        }
+    }
+
+    #[test]
+    fn only_an_empty_or_failed_directory_is_dropped() {
+        let config = Properties::parse("log.dirs = '/a'").unwrap();
+        let quorum = QuorumReport { voters: Vec::new(), observers: Vec::new() };
+        for (path, failed, bytes, is_refused) in
+            [("/b", false, 1, true), ("/b", true, 1, false), ("/b", false, 0, false), ("/a", false, 1, false)]
+        {
+            let dir = serde_json::json!({"path": path, "failed": failed, "log_bytes": bytes});
+            let list = serde_json::json!({"brokers": [{"id": 1, "state": "active", "endpoints": [], "log_dirs": [dir]}]});
+            let brokers = serde_json::from_value(list).unwrap();
+            assert_eq!(check_removals(1, &config, &brokers, &quorum).is_some(), is_refused, "{dir}");
+        }
     }
 }

@@ -47,6 +47,8 @@ pub struct DirectoryFacts {
     /// Empty on the root file system.
     pub mount_point: PathBuf,
     pub is_failing: bool,
+    /// Whether it has files, and only root may write to it.
+    pub is_foreign: bool,
     /// `None` if no node has used it.
     pub node_id: Option<u32>,
     pub cluster_id: Option<String>,
@@ -106,6 +108,7 @@ impl DirectoryFacts {
             real_path: value(report, "real").into(),
             mount_point: value(report, "mount").into(),
             is_failing: value(report, "failing") == "yes",
+            is_foreign: value(report, "foreign") == "yes",
             node_id: value(report, "node.id").parse().ok(),
             cluster_id: values(report, "cluster.id").next().map(str::to_owned),
         });

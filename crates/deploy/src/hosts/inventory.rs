@@ -196,6 +196,16 @@ impl Inventory {
             .join(",")
     }
 
+    /// Like [`Self::servers`], after the addresses that running nodes keep until they restart.
+    pub fn servers_during_change<'a>(&self, installed: impl Iterator<Item = &'a Properties>) -> String {
+        let new = self.servers();
+        let endpoints = installed.flat_map(|config| config.endpoints("advertised.listeners"));
+        let old = endpoints.filter(|it| it.listener == "GRPC").map(|it| format!("{}:{}", it.host, it.port));
+        let mut servers: Vec<_> = old.filter(|old| new.split(',').all(|new| new != old)).collect();
+        servers.push(new);
+        servers.join(",")
+    }
+
     pub fn config(&self, node: &Node, security: &Properties) -> Properties {
         let brokers = self.nodes.iter().filter(|node| node.is_broker()).take(3).count() as i64;
         let voters = self.voters().map(|voter| format!("{}@{}", voter.id, voter.controller_address()));
@@ -292,5 +302,13 @@ mod tests {
             let error = parse(&format!("1 a voter\n{lines}")).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
+    }
+
+    #[test]
+    fn a_node_is_also_asked_at_the_address_that_it_still_has() {
+        let inventory = Inventory::parse(Path::new("cluster.conf"), "1 a voter\n2 b").unwrap();
+        let installed = ["a:7092", "b:1"]
+            .map(|it| Properties::parse(&format!("advertised.listeners = 'GRPC://{it}'")).unwrap());
+        assert_eq!(inventory.servers_during_change(installed.iter()), "b:1,a:7092,b:7092");
     }
 }

@@ -21,6 +21,9 @@ pub fn add(site: &mut Site<'_>) -> DeployResult {
 
 pub fn replace(site: &mut Site<'_>, node: &Node) -> DeployResult {
     site.prepare(false)?;
+    if site.selected().all(|host| host.facts.process == ProcessState::Ready) {
+        site.options.progress.report(format!("{node} is ready on this machine already, and keeps its data"));
+    }
     let quorum: QuorumReport = site.cluster().query("quorum describe").map_err(|error| {
         DeployError::refused(format!("the quorum does not answer ({error}): start the other nodes, or see docs/operating/disaster-recovery.md"))
     })?;

@@ -28,11 +28,10 @@ use self::security_dir::ADMIN_KEYSTORE;
 pub use self::security_dir::{Issuer, command_config};
 use self::site::Site;
 use self::ssh::in_parallel;
-use crate::rollout::Scope;
+use crate::rollout::{EXIT_UNAVAILABLE, Scope};
 use crate::{DeployError, DeployResult};
 
 const ADMIN_CONFIG: &str = "admin.properties";
-const EXIT_UNAVAILABLE: i32 = 5;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Operation {

@@ -7,7 +7,7 @@ use toml::{Table, Value};
 
 pub const CONFIG_DIR: &str = "/etc/vltava";
 /// A diff hides the values of properties whose names contain one of these.
-const SECRET_WORDS: [&str; 6] = ["password", "secret", "jaas", "user.info", ".key", ".url"];
+const SECRET_WORDS: [&str; 7] = ["server.users", "password", "secret", "jaas", "user.info", ".key", ".url"];
 
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct Properties(BTreeMap<String, Value>);
@@ -140,5 +140,7 @@ mod tests {
         let old = Properties::parse("a = 1\nb = 2").unwrap();
         let new = Properties::parse("b = 3\na = 1\nfirst.user.password = 'x'").unwrap();
         assert_eq!(old.diff(&new), ["- b = 2", "+ b = 3", "+ first.user.password = (hidden)"]);
+        let users = Properties::parse("sasl.server.users = ['a:x']").unwrap();
+        assert_eq!(Properties::default().diff(&users), ["+ sasl.server.users = (hidden)"]);
     }
 }

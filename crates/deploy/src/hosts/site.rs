@@ -163,7 +163,28 @@ impl<'a> Site<'a> {
             }
             host.validate()
         })?;
+        self.check_removals()?;
         self.check_against_cluster()
+    }
+
+    /// A node that does not serve is exempt, because the change may be what repairs it.
+    fn check_removals(&self) -> DeployResult {
+        for host in self.selected().filter(|host| host.facts.process == ProcessState::Ready) {
+            let Some(old) = &host.facts.config else { continue };
+            let drops_role =
+                ["broker", "controller"].iter().any(|role| old.has_role(role) && !host.config.has_role(role));
+            if drops_role || old.log_dirs().iter().any(|dir| !host.config.log_dirs().contains(dir)) {
+                let brokers = self.cluster().query("brokers list")?;
+                let quorum = self.cluster().query("quorum describe")?;
+                refuse_if_any(Vec::from_iter(checks::check_removals(
+                    host.node.id,
+                    &host.config,
+                    &brokers,
+                    &quorum,
+                )))?;
+            }
+        }
+        Ok(())
     }
 
     /// A cluster that does not answer is no reason to refuse, because the command may be what repairs it.
@@ -250,7 +271,8 @@ impl Fleet for Site<'_> {
                 .any(|host| host.facts.config.as_ref().is_some_and(|config| !config.has_grpc_tls()));
         // The staged certificates have been checked, whereas the installed ones may be the fault.
         let credentials = (self.security.is_some() && !is_being_secured).then(|| host.staging_dir());
-        host::run_vltava(host.ssh, &self.inventory.servers(), credentials, arguments)
+        let installed = self.running().filter_map(|host| host.facts.config.as_ref());
+        host::run_vltava(host.ssh, &self.inventory.servers_during_change(installed), credentials, arguments)
     }
 
     fn process_state(&self, node: u32) -> DeployResult<ProcessState> {

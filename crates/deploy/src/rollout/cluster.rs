@@ -6,11 +6,12 @@ use serde::de::DeserializeOwned;
 
 use super::{Fleet, Member, ProcessState};
 use crate::program::ProgramOutput;
-use crate::reports::{HealthReport, StopReport};
+use crate::reports::{BrokerList, HealthReport, StopReport};
 use crate::{DeployError, DeployResult};
 
 const EXIT_USAGE: i32 = 2;
 const EXIT_NOT_FOUND: i32 = 3;
+pub const EXIT_UNAVAILABLE: i32 = 5;
 
 pub struct Cluster<'a> {
     fleet: &'a dyn Fleet,
@@ -48,6 +49,23 @@ impl<'a> Cluster<'a> {
     pub fn query<T: DeserializeOwned>(&self, command: &str) -> DeployResult<T> {
         let ask = || self.run_avoiding(&[], &format!("{command} --timeout 5s --output json"))?.parse_json();
         ask().or_else(|_| ask())
+    }
+
+    /// Also has a peer call the `probed` brokers at their advertised addresses, because the broker that supplies the list
+    /// always reaches itself.
+    pub fn list_brokers(&self, probed: &[u32]) -> DeployResult<BrokerList> {
+        let mut list: BrokerList = self.query("brokers list")?;
+        for broker in list.brokers.iter_mut().filter(|it| it.is_reachable() && probed.contains(&it.id)) {
+            let Some(address) = broker.endpoints.iter().find_map(|it| it.strip_prefix("GRPC://")) else {
+                continue;
+            };
+            let output = self
+                .run_avoiding(&[broker.id], &format!("cluster describe --server {address} --timeout 5s"))?;
+            if output.code == Some(EXIT_UNAVAILABLE) {
+                broker.log_dirs = None;
+            }
+        }
+        Ok(list)
     }
 
     pub fn require_health(&self) -> DeployResult {

@@ -3,7 +3,7 @@
 mod cluster;
 mod plan;
 
-pub use self::cluster::Cluster;
+pub use self::cluster::{Cluster, EXIT_UNAVAILABLE};
 use self::plan::{Action, Step};
 pub use self::plan::{Member, ProcessState, Scope};
 use crate::error::refuse_if_any;
@@ -74,7 +74,7 @@ impl Rollout<'_> {
 
     fn list_brokers(&self, cluster: &Cluster<'_>) -> Option<BrokerList> {
         self.members.iter().find(|member| member.process == ProcessState::Ready)?;
-        let brokers = cluster.query("brokers list");
+        let brokers = cluster.list_brokers(&Vec::from_iter(self.members.iter().map(|member| member.id)));
         brokers
             .inspect_err(|error| self.progress.note(format!("the brokers' state is unknown: {error}")))
             .ok()
@@ -175,9 +175,15 @@ impl Rollout<'_> {
         }
         if let Some(before) = before.and_then(|list| list.find(member.id)).filter(|broker| broker.is_active())
         {
-            let brokers: BrokerList = cluster.query("brokers list")?;
+            let brokers = cluster.list_brokers(&[member.id])?;
+            if before.is_reachable() && !brokers.find(member.id).is_some_and(Broker::is_reachable) {
+                return Err(DeployError::Failed(format!(
+                    "{} cannot be reached at its advertised address",
+                    member.name
+                )));
+            }
             let failed = brokers.find(member.id).map(Broker::failed_directories).unwrap_or_default();
-            if failed.len() > before.failed_directories().len() {
+            if before.is_reachable() && failed.len() > before.failed_directories().len() {
                 return Ok(Verdict::Fails(format!("cannot use {}", failed.join(" and "))));
             }
         }

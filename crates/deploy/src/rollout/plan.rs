@@ -51,7 +51,7 @@ pub enum Action {
     Confirm,
     /// Restarts a node that does not serve.
     Revive,
-    /// Restarts a node that has a failed disk or lagging replicas.
+    /// Restarts a node that its peers cannot reach, or that has a failed disk or lagging replicas.
     Repair,
     Restart,
 }
@@ -110,6 +110,7 @@ fn restart_action(member: &Member, brokers: Option<&BrokerList>) -> Action {
     match brokers.and_then(|list| list.find(member.id)) {
         _ if member.process != ProcessState::Ready => Action::Revive,
         Some(broker) if !broker.is_active() => Action::Revive,
+        Some(broker) if !broker.is_reachable() => Action::Repair,
         Some(broker) if broker.in_sync < broker.replicas || !broker.failed_directories().is_empty() => {
             Action::Repair
         }

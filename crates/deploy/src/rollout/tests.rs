@@ -16,6 +16,8 @@ struct RecordingFleet {
     crashing: Option<u32>,
     never_ready: Option<u32>,
     losing_disk: Option<u32>,
+    unreachable_before_restart: Option<u32>,
+    unreachable_after_restart: Option<u32>,
     /// It has a partition's only replica.
     sole_holder: Option<u32>,
     /// It may not stop for now.
@@ -26,6 +28,15 @@ struct RecordingFleet {
 impl RecordingFleet {
     fn has_restarted(&self, node: u32) -> bool {
         self.events.borrow().contains(&format!("restart [{node}]"))
+    }
+
+    fn is_reachable(&self, node: u32) -> bool {
+        Some(node)
+            != if self.has_restarted(node) {
+                self.unreachable_after_restart
+            } else {
+                self.unreachable_before_restart
+            }
     }
 
     fn history(&self) -> String {
@@ -49,10 +60,17 @@ impl Fleet for RecordingFleet {
         let problem = |passes| json!({"what": "a problem", "remedy": "its remedy", "passes": passes});
         let report = match arguments {
             ["brokers", ..] => json!({"brokers": Vec::from_iter((1..=3).map(|id| json!({
-                "id": id, "state": "active", "endpoints": [],
+                "id": id, "state": "active", "endpoints": [format!("GRPC://{id}")],
                 "replicas": 1, "in_sync": u32::from(self.lagging != Some(id)),
                 "log_dirs": [{"path": "/disk2", "failed": self.losing_disk == Some(id) && self.has_restarted(id)}],
             })))}),
+            [_, _, "--server", address, ..] if !self.is_reachable(address.parse().unwrap()) => {
+                return Ok(ProgramOutput {
+                    code: Some(EXIT_UNAVAILABLE),
+                    stdout: String::new(),
+                    stderr: String::new(),
+                });
+            }
             [_, _, "--before-stop", ids, flags @ ..] => {
                 let node = ids.parse().ok();
                 assert_ne!(node, Some(peer), "a peer is asked first");
@@ -153,6 +171,7 @@ fn a_failed_node_is_recovered_and_ends_the_rollout() {
     for fleet in [
         RecordingFleet { crashing: Some(1), ..RecordingFleet::default() },
         RecordingFleet { never_ready: Some(1), ..RecordingFleet::default() },
+        RecordingFleet { unreachable_after_restart: Some(1), ..RecordingFleet::default() },
         RecordingFleet { losing_disk: Some(1), ..RecordingFleet::default() },
     ] {
         fleet.rollout(&members()).run().unwrap_err();
@@ -199,4 +218,11 @@ fn only_a_problem_that_precedes_the_rollout_can_be_accepted() {
     assert_eq!(fleet.history(), "");
     Rollout { accepts_unhealthy_cluster: true, ..fleet.rollout(&members) }.run().unwrap_err();
     assert!(fleet.has_restarted(2));
+}
+
+#[test]
+fn an_unreachable_node_restarts_first() {
+    let fleet = RecordingFleet { unreachable_before_restart: Some(3), ..RecordingFleet::default() };
+    fleet.rollout(&members()).run().unwrap();
+    assert!(fleet.history().starts_with("record [3, 1, 2]"), "{}", fleet.history());
 }
