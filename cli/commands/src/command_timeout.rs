@@ -130,7 +130,7 @@ mod tests {
         let server = silent.local_addr().unwrap().to_string();
         let mut commands = Vec::new();
         // All commands except those that use no cluster.
-        let local = ["dev", "server", "security", "inspect", "completions", "context"];
+        let local = ["dev", "server", "probe", "security", "inspect", "completions", "context"];
         for command in Cli::command().get_subcommands().filter(|it| !local.contains(&it.get_name())) {
             examples(command, &mut commands);
         }

@@ -149,7 +149,11 @@ async fn produce_versions_below_three_close_the_connection() {
 async fn create_partitions_without_a_controller_is_retriable() {
     let mut broker = Broker::start().await;
     let caller = Fault::StaleMetadata.inject(&mut broker).await;
-    let topic = message!(create_partitions_request::CreatePartitionsTopic { name: text(ORDERS), count: 2 });
+    let topic = message!(create_partitions_request::CreatePartitionsTopic {
+        name: text(ORDERS),
+        count: 2,
+        assignments: None
+    });
     let request = message!(create_partitions_request::CreatePartitionsRequest { topics: vec![topic] });
     tokio::time::pause();
     for version in ApiKey::CreatePartitions.versions() {

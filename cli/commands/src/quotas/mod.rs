@@ -31,7 +31,7 @@ Quotas apply per broker, to all connections of a user or client combined:
   request_percentage                       time of request handlers, in percent of one thread
   controller_mutation_rate                 partitions created or deleted per second
   connection_creation_rate                 connections per second; for IP addresses only
-A client that exceeds its quota is throttled, not rejected.";
+A client that exceeds its quota is throttled.";
 
 #[derive(Subcommand, Debug)]
 enum QuotasCommand {

@@ -125,6 +125,7 @@ impl KafkaSetup<'_> {
     pub fn translate(&self) -> Result<Translation, ConfigErrors> {
         let mut draft = self.read().map_err(|error| ConfigErrors(vec![error]))?;
         syntax::check(&draft, self)?;
+        let unfilled_log_dirs = syntax::find_unfilled_log_dirs(&draft, self);
         restrictions::check(&mut draft);
         values::rename(&mut draft);
         let mut has_inferred_quorum = false;
@@ -149,6 +150,8 @@ impl KafkaSetup<'_> {
         }
         let mut config = self.build(&properties)?;
         config.is_translated = true;
+        // These refuse only a node without data.
+        config.identity_conflicts.extend(unfilled_log_dirs);
         if self.is_container {
             config.loopback_listeners = supplied_listeners;
             config.warnings.extend(images::unused_volumes(self, &config.storage));

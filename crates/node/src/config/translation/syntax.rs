@@ -1,5 +1,7 @@
 //! Refuses the mistakes in `server.properties` that would silently change its meaning.
 
+use vltava_client_config::java_properties;
+
 use super::draft::{Dialect, Draft};
 use super::topology::{BOOTSTRAP_SERVERS, VOTERS, ZOOKEEPER};
 use super::{DEFAULT_LOG_DIR, KafkaSetup};
@@ -57,4 +59,20 @@ fn has_started_alone(draft: &Draft, setup: &KafkaSetup<'_>) -> bool {
     let first = draft.list("log.dirs").into_iter().chain(draft.list("log.dir")).next();
     let dir = setup.working_dir.join(first.unwrap_or(DEFAULT_LOG_DIR));
     !draft.entries.is_empty() && (setup.read_file)(&dir.join(KafkaSetup::OWN_CONTROLLER_MARKER)).is_ok()
+}
+
+/// Finds a `log.dirs` that a template has left empty or unexpanded, unless something else has replaced it.
+pub(super) fn find_unfilled_log_dirs(draft: &Draft, setup: &KafkaSetup<'_>) -> Option<ConfigError> {
+    const KEY: &str = "log.dirs";
+    let written =
+        java_properties::parse(&setup.text).ok()?.into_iter().rfind(|property| property.name == KEY)?;
+    let is_unfilled = draft.text(KEY).map_or(!draft.has("log.dir"), |text| text.contains("${"));
+    is_unfilled.then(|| ConfigError {
+        line: Some(written.line),
+        ..draft.error(
+            KEY,
+            "is empty, or has a placeholder that is not expanded",
+            "name the directory for the node's data",
+        )
+    })
 }

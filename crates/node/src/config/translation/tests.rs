@@ -201,7 +201,8 @@ fn kafkas_other_names_units_and_ids_are_accepted() {
     let config = file(
         "broker.id=0\nlog.dir=/one\nport=9192\nadvertised.host.name=old\nlog.retention.hours=1\nlog.retention.minutes=2\n\
          log.roll.hours=1\nauto.create.topics.enable=FALSE \nbroker.rack=1\nlog.cleaner.min.cleanable.ratio=.5\n\
-         cluster.id=MkU3OEVBNTcwNTJENDM2Qk\nmax.connections=5000\nmax.connections.per.ip=50\nauthorizer.class.name=",
+         cluster.id=MkU3OEVBNTcwNTJENDM2Qk\nmax.connections=5000\nmax.connections.per.ip=50\nauthorizer.class.name=\n\
+         zookeeper.connect=zk\noffsets.topic.replication.factor=1",
     );
     let effective = effective(&config);
     let names = [
@@ -236,7 +237,7 @@ fn what_affects_security_durability_or_identity_is_never_ignored() {
         ("delete.topic.enable=false", "delete.protection"),
         ("config.providers=file\nssl.key.password=${file:a:b}", "config provider"),
         ("min.insync.replicas=many", "min.insync.replicas"),
-        ("log.retention.hours=soon", "log.retention.ms"),
+        ("log.retention.hours=soon", "log.retention.hours"),
         ("controller.quorum.voters=", "controller.quorum.voters: is missing"),
         ("controller.quorum.voters=\nprocess.roles=\nnode.id=2", "its id is 2"),
         ("controller.quorum.voters=", "set controller.quorum.voters=1@kafka:9093"),
@@ -350,7 +351,7 @@ fn the_anonymous_user_never_becomes_a_super_user() {
 
 #[test]
 fn the_console_of_a_secured_setup_is_off_unless_it_is_asked_for() {
-    const LOCAL: &str = "listeners=PLAINTEXT://localhost:9092";
+    const LOCAL: &str = "controller.quorum.voters=1@localhost:9093\nlisteners=PLAINTEXT://localhost:9092";
     let secured = format!("{LOCAL},SASL_PLAINTEXT://:9094\nsasl.enabled.mechanisms=SCRAM-SHA-512\n");
     assert!(file(LOCAL).console && !file(&secured).console);
     assert!(file(&format!("{secured}console.enable=true")).console);
@@ -526,4 +527,12 @@ fn the_last_jaas_option_counts_and_a_password_that_java_misreads_gets_a_warning(
     assert_eq!(users(&container(&variables), "CLIENT"), ["all=1"]);
     let config = file(&format!("{KRAFT}{}", SASL.replace("1234", "é")));
     assert!(config.warnings.concat().contains("of EXTERNAL is not ASCII"));
+}
+
+#[test]
+fn a_log_directory_that_a_template_has_not_filled_in_keeps_a_new_node_from_starting() {
+    for (line, conflicts) in [("log.dirs=", 1), ("log.dirs=${DATA}/kafka", 1), ("log.dirs=\nlog.dirs=/a", 0)]
+    {
+        assert_eq!(file(&format!("{KRAFT}{line}")).identity_conflicts.len(), conflicts, "{line}");
+    }
 }
