@@ -121,6 +121,8 @@ pub struct PartitionChange<'a> {
     /// The replica whose missing directory has returned.
     returned: Option<NodeId>,
     preferred: Option<NodeId>,
+    /// The replica that an operator has made the leader.
+    chosen: Option<NodeId>,
     recovery: LeaderRecovery,
     may_complete_reassignment: bool,
     level: Level,
@@ -155,6 +157,7 @@ impl<'a> PartitionChange<'a> {
             missing_directories: before.missing_directories.clone(),
             returned: None,
             preferred: None,
+            chosen: None,
             recovery: before.leader_recovery,
             may_complete_reassignment: true,
             level: Level::FIRST,
@@ -268,6 +271,13 @@ impl<'a> PartitionChange<'a> {
         self
     }
 
+    /// Elects this replica uncleanly, even if another leads.
+    #[must_use]
+    pub fn choosing(mut self, node: NodeId) -> Self {
+        self.chosen = Some(node);
+        self.with_isr(Vec::new())
+    }
+
     /// Elects this replica if it is in the ISR, even if another leads.
     #[must_use]
     pub fn preferring(mut self, preferred: Option<NodeId>) -> Self {
@@ -363,6 +373,9 @@ impl<'a> PartitionChange<'a> {
     }
 
     fn elect(&self, after: &PartitionImage) -> ElectionOutcome {
+        if let Some(chosen) = self.chosen {
+            return ElectionOutcome::Unclean(chosen);
+        }
         let in_order = || after.replicas.iter().copied();
         let may_lead = |node: &NodeId| (self.may_lead)(*node) && !after.is_damaged(*node);
         let is_preferred = |node: &NodeId| after.isr.contains(node) && !self.drained.contains(node);

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tonic::Request;
+use vltava_broker_core::quorum::damage::elect_halted;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
 use vltava_broker_core::shard::command::Command;
 use vltava_broker_core::state::BrokerState;
@@ -37,6 +38,7 @@ pub(crate) async fn repair(
     let change = match request.repair() {
         BrokerRepair::WaiveRebuild => format!("rebuild of {replicas} replicas waived"),
         BrokerRepair::ReleaseReplicas => format!("{replicas} halted replicas of {} released", request.topic),
+        BrokerRepair::ElectReplicas => format!("{replicas} halted replicas of {} elected", request.topic),
         BrokerRepair::RemoveUnknownData | BrokerRepair::Unspecified => {
             format!("{replicas} unknown replicas removed")
         }
@@ -48,7 +50,7 @@ pub(crate) async fn repair(
 async fn repair_here(state: &Arc<BrokerState>, request: &RepairBrokerRequest) -> Result<usize, Refusal> {
     match request.repair() {
         BrokerRepair::WaiveRebuild => Ok(state.lost_replicas.waive(&state.image(), state.node_id)),
-        BrokerRepair::ReleaseReplicas => release(state, request).await,
+        BrokerRepair::ReleaseReplicas | BrokerRepair::ElectReplicas => release(state, request).await,
         BrokerRepair::RemoveUnknownData => {
             let directories = state.directories.clone();
             joined(offload(move || directories.remove_unknown())).await.map_err(|error| {
@@ -71,6 +73,12 @@ async fn release(state: &BrokerState, request: &RepairBrokerRequest) -> Result<u
     halted.retain(|of| {
         of.topic == topic.id && request.partition.is_none_or(|index| index == of.partition.get())
     });
+    if request.repair() == BrokerRepair::ElectReplicas {
+        elect_halted(state, &image, &halted)
+            .await
+            .map_err(|status| vltava_proto::status::refusal_of(&status))?;
+        return Ok(halted.len());
+    }
     for handle in halted.iter().filter_map(|of| state.partition(*of)) {
         let partition = handle.partition();
         state.halted.release(partition);

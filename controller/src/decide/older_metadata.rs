@@ -18,9 +18,8 @@ pub(super) fn check_position(view: &View, request: &RegisterBroker) -> Result<()
     }
     let what = format!(
         "the controllers lack metadata that broker {} has followed, as after their disks were reverted, so it keeps its \
-         records and does not join. Start the controllers on their newest disks. If those are lost, stop the broker, copy \
-         its log directories, delete the file metadata-position-checkpoint in each, and start it: it then follows the older \
-         metadata, and sets aside the replicas that do not belong to it there",
+         records and does not join. Do not empty its disks. Return the controllers to their newest disks or, if those are \
+         lost, accept the older metadata: see \"The controllers have lost metadata\" in docs/operating/virtual-machines.md",
         request.node_id
     );
     Err(Refusal::new(ErrorCode::InvalidRegistration, what))

@@ -90,6 +90,12 @@ fn apply_report(
             Some(leader) => change.with_defect(leader, LogDefect::Empty),
             None => return Ok(None),
         },
+        ReplicaCondition::Chosen if image.leader == Some(node) => return Ok(None),
+        ReplicaCondition::Chosen if may_lead(node) && !image.is_damaged(node) => change.choosing(node),
+        ReplicaCondition::Chosen => {
+            let what = format!("broker {node} cannot lead partition {of} now: see `vltava cluster health`");
+            return Err(Refusal::new(ErrorCode::EligibleLeadersNotAvailable, what));
+        }
         ReplicaCondition::Unspecified => {
             return Err(Refusal::new(ErrorCode::InvalidRequest, "unknown condition of a replica"));
         }

@@ -28,6 +28,10 @@ use super::{Metrics, Raft, last_log, network, reverts};
 
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
 
+/// For this many election timeouts, a controller that has seen no leader since its start leaves the election to any
+/// voter with a longer log. If its own disk was reverted, it could otherwise win with the vote of an outdated peer.
+const COLD_START_TIMEOUTS: u32 = 5;
+
 /// The state of the connection to the leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum LeaderLink {
@@ -52,6 +56,8 @@ pub(crate) async fn run(
     let step_max = (election_timeout / 2).max(step);
     let mut jitter = random_jitter(election_timeout);
     let mut pause = step;
+    let cold_start_end = tokio::time::Instant::now() + election_timeout * COLD_START_TIMEOUTS;
+    let mut vote_at_start = None;
     loop {
         wait_for_link_change(pause, &mut link).await;
         pause = step;
@@ -73,6 +79,9 @@ pub(crate) async fn run(
         else {
             return;
         };
+        // Every message of a leader renews the vote.
+        let is_cold_start = *vote_at_start.get_or_insert(vote_modified_at) == vote_modified_at
+            && tokio::time::Instant::now() < cold_start_end;
         let is_only_voter = voters.iter().all(|config| config.len() == 1);
         let is_link_down = *link.borrow() == LeaderLink::Down(seen.current_term);
         let lease = if is_vote_committed { election_timeout } else { Duration::ZERO };
@@ -85,7 +94,9 @@ pub(crate) async fn run(
             pause = (wait - silence).clamp(step, step_max);
             continue;
         }
-        if !is_only_voter && !wins_pre_vote(&raft, &local, &peers, &seen, &voters, election_timeout).await {
+        if !is_only_voter
+            && !wins_pre_vote(&raft, &local, &peers, &seen, &voters, election_timeout, is_cold_start).await
+        {
             continue;
         }
         // The pre-vote took time. A leader that was heard from or voted for meanwhile must not be deposed on
@@ -140,6 +151,7 @@ async fn wins_pre_vote(
     seen: &Metrics,
     voters: &[BTreeSet<VoterId>],
     election_timeout: Duration,
+    is_cold_start: bool,
 ) -> bool {
     let Ok(own) = last_log(raft).await else { return false };
     let others: Vec<VoterId> =
@@ -156,8 +168,8 @@ async fn wins_pre_vote(
     }
     let mut granted = BTreeSet::from([local.voter]);
     let mut reverted = BTreeSet::new();
-    // Returns at a quorum, without waiting for the remaining responses.
-    while !is_quorum(voters, &granted) {
+    // A failover returns at a quorum, without waiting for the remaining responses.
+    while !is_quorum(voters, &granted) || (is_cold_start && !requests.is_empty()) {
         let Some(response) = requests.join_next().await else {
             let is_unanimous =
                 voters.iter().flatten().all(|it| granted.contains(it) || reverted.contains(it));
@@ -179,6 +191,8 @@ async fn wins_pre_vote(
                 true => reverted.insert(voter),
                 false => granted.insert(voter),
             };
+        } else if is_expected_voter && is_cold_start && has_longer_log(&response, own) {
+            return false;
         }
     }
     true
@@ -186,8 +200,11 @@ async fn wins_pre_vote(
 
 /// Whether the responder hears no leader and has nothing that a log which ends at `own` lacks (Raft §5.4.1).
 fn would_vote(response: &IdentifyResponse, own: Option<Position>) -> bool {
-    let theirs = response.last_log.as_ref().map(|last| Position { term: last.term, index: last.index });
-    response.leader_id.is_none() && theirs <= own
+    response.leader_id.is_none() && !has_longer_log(response, own)
+}
+
+fn has_longer_log(response: &IdentifyResponse, own: Option<Position>) -> bool {
+    response.last_log.as_ref().map(|last| Position { term: last.term, index: last.index }) > own
 }
 
 fn is_quorum(voters: &[BTreeSet<VoterId>], of: &BTreeSet<VoterId>) -> bool {

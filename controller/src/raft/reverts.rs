@@ -18,6 +18,8 @@ pub(crate) struct RevertState {
     is_reverted: AtomicBool,
     /// The term in which this controller accepts reverted voters, or 0.
     lenient_term: AtomicU64,
+    /// The term of the latest leader that has contradicted this controller's committed entries, or 0.
+    contradicted_term: AtomicU64,
 }
 
 impl RevertState {
@@ -41,6 +43,20 @@ impl RevertState {
             );
         }
         !is_reverted
+    }
+
+    /// Whether to refuse the leader of `term`. The refusal lasts for that term, so that its heartbeats do not make this
+    /// controller look healthy.
+    pub(crate) fn refuses_leader(&self, term: u64, is_contradicted: bool) -> bool {
+        if is_contradicted && self.contradicted_term.swap(term, Ordering::AcqRel) != term {
+            tracing::error!(
+                term,
+                "the active controller lacks metadata that this one has committed, as after a disk was reverted. This \
+                 node does not follow it, and may have the only copy of newer data: see \"The controllers have lost \
+                 metadata\" in docs/operating/virtual-machines.md"
+            );
+        }
+        self.contradicted_term.load(Ordering::Acquire) == term
     }
 
     /// Accepts reverted voters in `term`. That is safe only if every voter has confirmed that it has no entry that

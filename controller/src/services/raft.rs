@@ -120,7 +120,7 @@ impl Server {
         }
     }
 
-    /// Ends this node if the leader would overwrite committed entries, which openraft assumes never to happen.
+    /// Refuses a leader that would overwrite committed entries, which openraft assumes never to happen.
     fn check_history(
         &self,
         sender: VoterId,
@@ -132,16 +132,15 @@ impl Server {
         // A deposed leader may lack committed entries, and Raft refuses it.
         let committed = seen.last_applied.filter(|_| vote.leader_id.term >= seen.current_term);
         drop(seen);
-        if !committed.is_some_and(|committed| sent.any(|entry| reverts::contradicts(entry, committed))) {
-            return Ok(());
+        let is_contradicted =
+            committed.is_some_and(|committed| sent.any(|entry| reverts::contradicts(entry, committed)));
+        match self.local.reverts.refuses_leader(vote.leader_id.term, is_contradicted) {
+            true => Err(Status::unavailable(format!(
+                "controller {sender} lacks metadata that {} has committed",
+                self.local.voter
+            ))),
+            false => Ok(()),
         }
-        let why = format!(
-            "controller {sender} leads without metadata that this controller has committed, as after the disks of most \
-             controllers were reverted. This node may have the only copy of newer data, so copy its directories. To \
-             continue with the older metadata, then empty its metadata.log.dir"
-        );
-        (self.fatal)(why.clone());
-        Err(Status::unavailable(why))
     }
 
     fn check_vote(&self, sender: VoterId, vote: &RaftVote) -> Result<(), Status> {

@@ -23,7 +23,8 @@ pub(super) fn halted_replicas(broker: &BrokerCondition) -> Option<Problem> {
         .option("--topic", &first.topic)
         .option("--partition", &first.partition);
     let remedy = format!(
-        "copy their directories if you need those records, then let each discard them and follow its leader: `{release}`"
+        "copy their directories if you need those records, then let each discard them and follow its leader: `{release}`. \
+         To keep them, and discard what was written without them, add `--elect`"
     );
     Some(Problem::new("halted-replica", what, remedy))
 }

@@ -232,6 +232,11 @@ fn a_clone_of_a_broker_exits_and_a_broker_that_moves_is_no_duplicate() {
     assert_eq!(consume(&cluster, TOPIC), records);
 }
 
+/// Followers defend only the records that they know to be committed, and a second batch tells them so at once.
+fn produce_defended(cluster: &Cluster, prefix: &str) -> String {
+    produce(cluster, TOPIC, prefix) + &produce(cluster, TOPIC, "next")
+}
+
 /// Stops the followers and then the leader, which stays eligible. Returns the followers.
 fn stop_with_leader_last(cluster: &mut Cluster, leader: u32) -> Vec<u32> {
     let followers: Vec<u32> = (2..=4).filter(|id| *id != leader).collect();
@@ -268,7 +273,7 @@ fn a_disk_from_after_the_last_start_gives_up_its_leadership() {
     let leader = cluster.leader(TOPIC, 0);
     let old = snapshot(&cluster, leader);
     wait_healthy(&mut cluster);
-    records += &produce(&cluster, TOPIC, "new");
+    records += &produce_defended(&cluster, "new");
 
     let others = stop_with_leader_last(&mut cluster, leader);
     boot_with(&mut cluster, leader, &old);
@@ -285,7 +290,7 @@ fn a_replica_that_two_reverted_disks_outvote_halts_until_it_is_released() {
     let mut records = produce(&cluster, TOPIC, "old");
     let old = [2, 3].map(|id| (id, snapshot(&cluster, id)));
     wait_healthy(&mut cluster);
-    produce(&cluster, TOPIC, "lost");
+    produce_defended(&cluster, "lost");
     for id in [4, 3, 2] {
         assert_eq!(cluster.terminate(id), Some(0));
     }
@@ -332,12 +337,12 @@ fn a_deleted_topics_replica_is_removed_and_an_unknown_one_is_set_aside() {
     wait_healthy(&mut cluster);
 }
 
-/// Follows the second half of the remedy for a broker that has newer metadata than the controllers.
+/// Follows the manual for a broker that has newer metadata than the controllers.
 fn accept_older_metadata(cluster: &mut Cluster, id: u32) {
     const FILE: &str = "metadata-position-checkpoint";
-    wait_not_ready(cluster, id, &format!("delete the file {FILE}"));
+    wait_not_ready(cluster, id, "accept the older metadata");
     cluster.kill(id);
-    fs::remove_file(cluster.log_dirs(id)[0].join(FILE)).expect("the remedy names this file");
+    fs::remove_file(cluster.log_dirs(id)[0].join(FILE)).expect("the manual names this file");
     cluster.spawn(id);
 }
 
@@ -363,6 +368,7 @@ fn brokers_keep_their_records_when_the_only_controller_is_reverted() {
     let health = cluster.cli(&["cluster", "health", "--timeout", "15s"]);
     assert!(format!("{}{}", health.out, health.err).contains("newest disks"), "{}{}", health.out, health.err);
     boot_with(&mut cluster, 1, &newest);
+    (2..=4).for_each(|id| cluster.restart(id));
     wait_healthy(&mut cluster);
     assert_eq!(consume(&cluster, "moved"), moved);
 
@@ -384,29 +390,85 @@ fn brokers_keep_their_records_when_the_only_controller_is_reverted() {
     assert_replicas_agree(&mut cluster, "reverted controller", TOPIC, 1);
 }
 
-#[test]
-fn a_node_keeps_its_records_when_a_reverted_voter_and_an_outdated_one_outvote_it() {
-    let mut cluster = three("");
-    create(&cluster, TOPIC, 1, 3, &["min.insync.replicas=2"]);
-    produce(&cluster, TOPIC, "old");
-    cluster.kill(2);
-    let old = snapshot(&cluster, 1);
-    cluster.wait_isr(TOPIC, 0, 2);
-    produce(&cluster, TOPIC, "newest");
-    assert_eq!(cluster.terminate(3), Some(0));
-    boot_with(&mut cluster, 1, &old);
-    cluster.spawn(2);
-    cluster.wait_ready();
+/// A stopped cluster in which node 1 was reverted, and node 2 has been down since that snapshot.
+struct RevertedMajority {
+    cluster: Cluster,
+    records: String,
+    /// The disk of node 1 before the revert.
+    newest: PathBuf,
+}
 
+impl RevertedMajority {
+    fn new() -> Self {
+        let mut cluster = three("");
+        create(&cluster, TOPIC, 1, 3, &["min.insync.replicas=2"]);
+        let mut records = produce(&cluster, TOPIC, "old");
+        cluster.kill(2);
+        let old = snapshot(&cluster, 1);
+        cluster.wait_isr(TOPIC, 0, 2);
+        create(&cluster, "new", 1, 2, &[]);
+        records += &produce_defended(&cluster, "newest");
+        assert_eq!(cluster.terminate(3), Some(0));
+        cluster.kill(1);
+        let newest = cluster.scratch().join("newest");
+        copy(&cluster.data(1), &newest);
+        copy(&old, &cluster.data(1));
+        Self { cluster, records, newest }
+    }
+
+    fn outvote_node_3(mut self) -> Self {
+        (1..=2).for_each(|id| self.cluster.spawn(id));
+        self.cluster.wait_ready();
+        self.cluster.spawn(3);
+        wait_remedy(&self.cluster, "broker", "broker 3 is refused");
+        self.cluster.eventually("controller 3 to refuse its leader", || {
+            let log = self.cluster.log(3);
+            log.contains("the active controller lacks metadata").then_some(()).ok_or(log)
+        });
+        self
+    }
+}
+
+#[test]
+fn an_outvoted_node_keeps_its_records_and_can_be_elected() {
+    let RevertedMajority { mut cluster, records, .. } = RevertedMajority::new().outvote_node_3();
+    cluster.kill(3);
+    fs::remove_dir_all(cluster.data(3).join("metadata")).expect("the manual advises this");
     cluster.spawn(3);
-    assert_eq!(cluster.wait_end(3), Some(78), "{}", cluster.logs());
-    fs::remove_dir_all(cluster.data(3).join("metadata")).expect("its log advises this");
-    cluster.spawn(3);
-    wait_remedy(&cluster, "broker", "broker 3 is refused");
     accept_older_metadata(&mut cluster, 3);
-    run_remedy(&cluster, &wait_remedy(&cluster, "halted-replica", "broker 3"));
+    assert!(wait_remedy(&cluster, "halted-replica", "broker 3").contains("--elect"));
+    cluster.wait_partition(TOPIC, 0, "the halted replica to lead", |partition| {
+        // A broker that is still fenced cannot be elected.
+        cluster.cli(&["brokers", "release-replica", "3", "--topic", TOPIC, "--elect"]);
+        (partition["leader"] == 3).then_some(())
+    });
     wait_healthy(&mut cluster);
+    assert_eq!(consume(&cluster, TOPIC), records);
     assert_replicas_agree(&mut cluster, "outvoted node", TOPIC, 1);
+}
+
+#[test]
+fn an_outvoted_node_returns_with_the_newer_disk_of_the_reverted_one() {
+    let RevertedMajority { mut cluster, records, newest } = RevertedMajority::new().outvote_node_3();
+    cluster.kill(1);
+    cluster.kill(3);
+    boot_without_volume(&mut cluster, 2);
+    boot_with(&mut cluster, 1, &newest);
+    cluster.spawn(3);
+    wait_healthy(&mut cluster);
+    assert_eq!(consume(&cluster, TOPIC), records);
+    assert!(cluster.describe("new").is_ok());
+}
+
+#[test]
+fn after_a_cold_start_the_controller_with_the_longest_log_is_elected() {
+    let RevertedMajority { mut cluster, .. } = RevertedMajority::new();
+    // It would be the last to start an election.
+    cluster.configure(3, "controller.quorum.election.timeout.ms = 3000");
+    cluster.spawn(3);
+    wait_not_ready(&cluster, 3, "quorum");
+    (1..=2).for_each(|id| cluster.spawn(id));
+    cluster.eventually("the newer metadata", || cluster.describe("new"));
 }
 
 #[test]

@@ -4,9 +4,10 @@ use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command};
+use std::process::Command;
 use std::time::Duration;
 
+use vltava_tests::cli::KillOnDrop;
 use vltava_tests::{Clocks, Cluster, ClusterOptions, Role, cli, machine};
 
 fn single_node() -> ClusterOptions {
@@ -17,15 +18,6 @@ fn server(cluster: &Cluster, id: u32) -> Command {
     let mut command = cli::command(&cluster.servers(), &["server", "--config"]);
     command.arg(cluster.config(id));
     command
-}
-
-struct KillOnDrop(Child);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 #[test]

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tonic::Status;
-use vltava_model::MetadataOffset;
-use vltava_proto::v1::{ReplicaReport, ReportReplicasRequest};
+use vltava_metadata::Image;
+use vltava_model::{MetadataOffset, TopicPartition};
+use vltava_proto::v1::{ReplicaCondition, ReplicaReport, ReportReplicasRequest};
 
 use crate::damage_tracker::DamageReport;
 use crate::state::BrokerState;
@@ -47,6 +48,28 @@ pub async fn run(state: Arc<BrokerState>) {
             }
         }
     }
+}
+
+/// Has the controller make these replicas, which have halted according to `image`, the leaders of their partitions.
+pub async fn elect_halted(
+    state: &BrokerState,
+    image: &Image,
+    halted: &[TopicPartition],
+) -> Result<(), Status> {
+    for chunk in halted.chunks(REPORTS_MAX) {
+        let reports = chunk.iter().filter_map(|partition| {
+            let leader_epoch = image.partition(*partition)?.leader_epoch;
+            Some(DamageReport {
+                partition: *partition,
+                leader_epoch,
+                condition: ReplicaCondition::Chosen,
+                what: "".into(),
+            })
+        });
+        send_reports(state, &Vec::from_iter(reports)).await?;
+        chunk.iter().for_each(|partition| state.halted.release(*partition));
+    }
+    Ok(())
 }
 
 /// Returns the metadata offset from which the reports are visible.

@@ -43,6 +43,10 @@ pub struct ReleaseReplicaArgs {
     /// Partition number [default: all halted replicas of the topic on this broker]
     #[arg(long, value_name = "P")]
     partition: Option<u32>,
+
+    /// Make them the leaders instead, and discard what was written without them
+    #[arg(long)]
+    elect: bool,
 }
 
 /// Delete the replicas that a broker has set aside because the metadata does not know them
@@ -74,9 +78,11 @@ pub async fn waive_rebuild(WaiveRebuildArgs { id }: WaiveRebuildArgs, context: &
 }
 
 pub async fn release_replica(args: ReleaseReplicaArgs, context: &Context) -> CliResult {
-    let ReleaseReplicaArgs { id, topic, partition } = args;
-    let request = RepairBrokerRequest { topic, partition, ..request(id, BrokerRepair::ReleaseReplicas) };
-    repair(request, context, |replicas| format!("Released {replicas} on broker {id}.\n")).await
+    let ReleaseReplicaArgs { id, topic, partition, elect } = args;
+    let kind = if elect { BrokerRepair::ElectReplicas } else { BrokerRepair::ReleaseReplicas };
+    let verb = if elect { "Elected" } else { "Released" };
+    let request = RepairBrokerRequest { topic, partition, ..request(id, kind) };
+    repair(request, context, |replicas| format!("{verb} {replicas} on broker {id}.\n")).await
 }
 
 pub async fn remove_unknown_data(args: RemoveUnknownDataArgs, context: &Context) -> CliResult {

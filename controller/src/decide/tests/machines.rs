@@ -131,6 +131,11 @@ fn a_follower_that_is_ahead_deposes_only_a_leader_that_nobody_follows() {
     cluster.set_isr(1, topic, &[1, 3]);
     report_ok(&mut cluster, 2, topic, ReplicaCondition::AheadOfLeader);
     assert_eq!(cluster.summary(topic).0, Some(1));
+
+    report_ok(&mut cluster, 2, topic, ReplicaCondition::Chosen);
+    let partition = cluster.partition(topic, 0);
+    assert_eq!((raw(&partition.isr), raw(&partition.elr)), (vec![2], vec![]));
+    assert_eq!(partition.unclean_epoch, Some(partition.leader_epoch));
 }
 
 #[test]
