@@ -147,6 +147,9 @@ impl Problem {
         let (kind, remedy) = match error.code() {
             code if is_forbidden(code) => (FORBIDDEN, "ask as a user that may describe the cluster"),
             ErrorCode::UnsupportedVersion => (UNKNOWN, "upgrade the brokers"),
+            ErrorCode::BrokerNotAvailable => {
+                (UNKNOWN, "resolve the cause in that message, or see the broker's log")
+            }
             _ => (UNKNOWN, "see whether the cluster runs, and whether --server names its brokers"),
         };
         Self::new(kind, format!("cannot get the state of the {what}: {error}"), remedy)

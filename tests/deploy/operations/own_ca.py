@@ -84,6 +84,16 @@ def add_a_broker_with_a_new_subject() -> None:
         deploy(f"add 5 --binary {BINARY}")
 
 
+def check_the_new_certificate_instead_of_the_installed_one() -> None:
+    name = f"node-{address(4)}"
+    issue("first", SECURITY, name, "-addext subjectAltName=DNS:wrong.example")
+    refuse("certificates 4", "would not start")
+    host_file(4, f"/etc/vltava/{name}.pem").write_text((SECURITY / f"{name}.pem").read_text())
+    issue_for_host("first", SECURITY, 4)
+    with restarting():
+        deploy("certificates 4")
+
+
 def rotate() -> None:
     refuse("certificates --renew", "omit --renew")
     refuse("rotate-ca", "your own CA")
@@ -125,6 +135,7 @@ def start_over_with_a_generated_ca() -> None:
 run_stages(
     install,
     add_a_broker_with_a_new_subject,
+    check_the_new_certificate_instead_of_the_installed_one,
     rotate,
     exclude_a_second_operator,
     remove_a_lost_broker,

@@ -131,6 +131,9 @@ fn up(site: &mut Site<'_>) -> DeployResult {
     {
         progress.note(format!("{} keeps its present files until `deploy/cluster restart`", host.node));
     }
+    for host in site.selected().filter(|host| site.options.binary.is_some() && host.new_version.is_none()) {
+        progress.note(format!("{} keeps its installed binary until `deploy/cluster upgrade`", host.node));
+    }
     site.roll_out(Scope::StoppedNodes)?;
     progress.report("The cluster is healthy. To use it from here:");
     progress.report(format!("  export VLTAVA_SERVER={}", site.inventory.servers()));

@@ -121,7 +121,8 @@ impl<'a> Site<'a> {
             {
                 problems.push(format!(
                     "{}: the running nodes lack User:{subject} in super.users. Run `deploy/cluster restart {}` first, \
-                     with their present certificates, after `deploy/cluster check {1}` shows that it adds this user",
+                     with their present certificates. Unless `deploy/cluster check {1}` shows that this adds the user, list \
+                     it with the present ones in the inventory's super.users",
                     host.node,
                     id_list(&refusing)
                 ));
