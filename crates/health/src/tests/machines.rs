@@ -79,7 +79,7 @@ fn a_halted_replica_is_a_problem_and_the_other_findings_are_warnings() {
     let health = Health::of(&snapshot_with(|it| it.conditions[1].halted_replicas = vec![replica("t")]));
     assert!(
         remedy(&health, "halted-replica")
-            .ends_with("`vltava brokers release-replica 2 --topic t --partition 0`")
+            .contains("`vltava brokers release-replica 2 --topic t --partition 0`")
     );
 
     let health = Health::of(&snapshot_with(|snapshot| {

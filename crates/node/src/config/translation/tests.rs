@@ -239,7 +239,10 @@ fn what_affects_security_durability_or_identity_is_never_ignored() {
         ("min.insync.replicas=many", "min.insync.replicas"),
         ("log.retention.hours=soon", "log.retention.hours"),
         ("controller.quorum.voters=", "controller.quorum.voters: is missing"),
-        ("controller.quorum.voters=\nprocess.roles=\nnode.id=2", "its id is 2"),
+        (
+            "controller.quorum.voters=\nprocess.roles=\nzookeeper.connect=zk\noffsets.topic.replication.factor=1\nnode.id=2",
+            "its id is 2",
+        ),
         ("controller.quorum.voters=", "set controller.quorum.voters=1@kafka:9093"),
         ("broker.id=2", "but `node.id` is 1"),
         (
