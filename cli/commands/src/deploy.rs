@@ -63,7 +63,7 @@ It runs `vltava` in the pods against 127.0.0.1, which the certificates of a secu
 #[derive(Parser)]
 #[command(bin_name = "deploy/cluster", override_usage = "deploy/cluster [OPTIONS] COMMAND [NODE...]")]
 #[command(help_template = CLUSTER_HELP, args_override_self = true)]
-struct ClusterArgs {
+struct DeployClusterArgs {
     /// The command and the node IDs, in any order
     words: Vec<String>,
 
@@ -95,7 +95,7 @@ struct ClusterArgs {
     deploy_dir: PathBuf,
 }
 
-impl ClusterArgs {
+impl DeployClusterArgs {
     fn operation(&self) -> Result<Operation, String> {
         let commands: Vec<&str> =
             self.words.iter().map(String::as_str).filter(|word| word.parse::<u32>().is_err()).collect();
@@ -131,7 +131,7 @@ impl ClusterArgs {
 pub fn run_if_requested() -> Option<ExitCode> {
     let arguments = || std::env::args_os().skip(1);
     Some(match arguments().next()?.to_str()? {
-        "deploy-cluster" => finish("cluster", run_cluster(ClusterArgs::parse_from(arguments()))),
+        "deploy-cluster" => finish("cluster", run_cluster(DeployClusterArgs::parse_from(arguments()))),
         "deploy-kubernetes" => finish(
             "rollout",
             run_kubernetes(arguments().skip(1).map(|word| word.to_string_lossy().into_owned()).collect()),
@@ -151,7 +151,7 @@ fn finish(script: &str, result: DeployResult) -> ExitCode {
     ExitCode::from(failure.code())
 }
 
-fn run_cluster(args: ClusterArgs) -> DeployResult {
+fn run_cluster(args: DeployClusterArgs) -> DeployResult {
     let operation = args.operation().map_err(DeployError::Usage)?;
     let options = Options {
         inventory: args.inventory,
@@ -193,7 +193,9 @@ mod tests {
     use super::*;
 
     fn parse(line: &str) -> Result<Operation, String> {
-        ClusterArgs::try_parse_from(format!("cluster --deploy-dir . {line}").split(' ')).unwrap().operation()
+        DeployClusterArgs::try_parse_from(format!("cluster --deploy-dir . {line}").split(' '))
+            .unwrap()
+            .operation()
     }
 
     #[test]

@@ -27,7 +27,7 @@ Examples:
 pub struct ProbeArgs {
     /// What to check
     #[arg(value_enum)]
-    check: Check,
+    check: ProbeKind,
 
     /// The node's process, if several run here
     #[arg(long)]
@@ -39,7 +39,7 @@ pub struct ProbeArgs {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
-enum Check {
+enum ProbeKind {
     /// The node responds, even if it is starting or has no quorum
     Live,
     /// The node is ready, as at /health/ready
@@ -56,7 +56,7 @@ pub async fn run(args: ProbeArgs, context: &Context) -> CliResult {
         None if args.if_running => "no node runs here".to_owned(),
         None => return Err(CliError::failed("no `vltava server` runs on this machine or in this container")),
     };
-    if pid.is_some() && args.check == Check::Ready && state != probe::READY {
+    if pid.is_some() && args.check == ProbeKind::Ready && state != probe::READY {
         return Err(CliError::failed(format!("the node is {state}")));
     }
     let text = match context.format {

@@ -463,8 +463,9 @@ fn an_outvoted_node_returns_with_the_newer_disk_of_the_reverted_one() {
 #[test]
 fn after_a_cold_start_the_controller_with_the_longest_log_is_elected() {
     let RevertedMajority { mut cluster, .. } = RevertedMajority::new();
-    // It would be the last to start an election.
-    cluster.configure(3, "controller.quorum.election.timeout.ms = 3000");
+    // Node 3 is the last to start an election, but does so well within the 15 s for which the others defer to it.
+    (1..=2).for_each(|id| cluster.configure(id, "controller.quorum.election.timeout.ms = 3000"));
+    cluster.configure(3, "controller.quorum.election.timeout.ms = 5000");
     cluster.spawn(3);
     wait_not_ready(&cluster, 3, "quorum");
     (1..=2).for_each(|id| cluster.spawn(id));

@@ -167,9 +167,9 @@ impl Directories {
         let removed: BTreeSet<TopicId> = image.removed_topics().iter().map(|(_, id)| id).collect();
         let mut unknown = strays.clone();
         unknown.retain(|partition| {
-            image.level() >= Level::REMOVED_TOPICS
-                && (image.partition(*partition).is_none() || self.accepts_older_metadata())
-                && !removed.contains(&partition.topic)
+            let is_unknown = image.level() >= Level::REMOVED_TOPICS && image.partition(*partition).is_none();
+            // Older metadata can also have an older feature level.
+            (is_unknown || self.accepts_older_metadata()) && !removed.contains(&partition.topic)
         });
         tracing::info!(
             partitions = strays.len() - unknown.len(),

@@ -629,3 +629,23 @@ fn a_replica_found_damaged_at_startup_does_not_prevent_a_clean_shutdown() {
     drop(again);
     assert_eq!(open(&storage).clean_shutdown_epoch(), Some(BrokerEpoch::new(4)));
 }
+
+#[tokio::test]
+async fn accepting_metadata_from_before_an_upgrade_sets_newer_replicas_aside() {
+    use vltava_metadata::{Image, record};
+    use vltava_model::{Level, MetadataOffset};
+
+    let storage = MemoryStorage::new();
+    let directories = open(&storage);
+    drop(open_log(&directories, 0).unwrap());
+    directories.store_evidence(BrokerEpoch::new(9), Default::default());
+    directories.close(None);
+    drop(directories);
+    storage.remove(&Path::new(DIR).join("metadata-position-checkpoint")).unwrap();
+
+    let directories = Arc::new(open(&storage));
+    let records = [record::cluster(ClusterId::new(5)), record::level(Level::SELF_HEALING)];
+    let image = Image::empty().replayed(MetadataOffset::ZERO, &records).unwrap();
+    directories.remove_strays(&image, NodeId::new(1)).await;
+    assert_eq!(directories.unknown().len(), 1);
+}
