@@ -162,6 +162,11 @@ def leader_killed(client: Any, topic: str, folder: str) -> None:
     finally:
         if killed:
             subprocess.run([CLUSTER, "restart", folder, killed[0]], check=True)
+            # Otherwise coordinators would return to that broker during a later scenario. A member does not repeat a
+            # LeaveGroup request that reaches the former coordinator, and its group then waits for the session timeout.
+            for command in "cluster health --wait", "topics elect-leaders":
+                subprocess.run([CLUSTER, "vltava", *command.split()], check=True, stdout=subprocess.DEVNULL,
+                               env=os.environ | {"VLTAVA_CLUSTER_DIR": folder})
     equal("lost records", sorted(set(sent) - set(got)), [])
     if client.idempotent and got != sent:
         raise AssertionError(f"{len(sent)} acknowledged, {len(got)} read, {len(set(got))} of them different, or in another order")

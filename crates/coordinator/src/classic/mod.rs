@@ -202,7 +202,10 @@ impl ClassicGroup {
 
     /// Stores its members and their assignments.
     fn store(&mut self, step: &mut GroupStep) {
-        let record = self.to_record();
+        self.store_record(step, self.to_record());
+    }
+
+    fn store_record(&mut self, step: &mut GroupStep, record: GroupRecord) {
         self.stored = Some(Arc::new(record.clone()));
         step.output.records.push(Record::Group { group: step.group.clone(), value: Some(record) });
     }

@@ -1,12 +1,19 @@
 //! Conversion to and from a group's record.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use vltava_model::Time;
 
 use super::{ClassicGroup, ClassicPhase, Member};
+use crate::group_step::GroupStep;
+use crate::ids::MemberId;
 use crate::record::{GroupRecord, MemberRecord};
 use crate::request::{Client, Protocol};
+
+/// The largest group whose departures are stored. Each one rewrites all members, so the cost of stopping a whole group
+/// grows with the square of its size.
+const DEPARTURE_MEMBERS_MAX: usize = 100;
 
 impl ClassicGroup {
     pub(super) fn to_record(&self) -> GroupRecord {
@@ -28,6 +35,19 @@ impl ClassicGroup {
             leader: self.leader.clone(),
             since_ms: self.since_ms,
             members: self.members.iter().map(member).collect(),
+        }
+    }
+
+    /// Ends a member's session in the stored generation. A coordinator that takes over during the rebalance would
+    /// otherwise wait for that session, while nobody consumes. Removing the member would not do, because the group
+    /// would then be loaded as stable, with partitions that have no owner.
+    pub(super) fn store_departure(&mut self, step: &mut GroupStep, id: &MemberId) {
+        if let Some(stored) = self.stored.as_ref().filter(|it| it.members.len() <= DEPARTURE_MEMBERS_MAX)
+            && let Some(index) = stored.members.iter().position(|it| it.member == *id)
+        {
+            let mut record = GroupRecord::clone(stored);
+            record.members[index].session_timeout = Duration::ZERO;
+            self.store_record(step, record);
         }
     }
 

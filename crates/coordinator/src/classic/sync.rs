@@ -104,6 +104,7 @@ impl ClassicGroup {
         self.remove_member(step, &id, ErrorCode::UnknownMemberId);
         self.rebalance(step);
         self.complete_if_all_joined(step);
+        self.store_departure(step, &id);
         Ok(())
     }
 

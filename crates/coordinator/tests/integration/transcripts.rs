@@ -519,7 +519,10 @@ fn show_record(record: &Record, topics: &Topics) -> String {
             let members: Vec<_> = group
                 .members
                 .iter()
-                .map(|m| format!("{}[{}]", short_id(&m.member), text(&m.assignment)))
+                .map(|m| {
+                    let departure = if m.session_timeout.is_zero() { "(left)" } else { "" };
+                    format!("{}[{}]{departure}", short_id(&m.member), text(&m.assignment))
+                })
                 .collect();
             format!("generation {}: {}", group.generation, members.join(" "))
         }
