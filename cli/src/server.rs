@@ -106,7 +106,7 @@ async fn serve(config: Config, descriptors: Descriptors) -> CliResult {
     if let Err(error) = probe::serve(state.subscribe()) {
         tracing::warn!(%error, "`vltava probe` cannot reach this node: it needs /proc and Unix sockets");
     }
-    let started = run_node(config.clone(), version, descriptors, FatalHandler::process());
+    let started = run_node(config.clone(), version, descriptors, FatalHandler::process(), state.clone());
     let node = tokio::select! {
         node = started => node.map_err(|error| start_error(&config, error))?,
         reason = shutdown.requested() => {

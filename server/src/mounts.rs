@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{self, Path, PathBuf};
 use std::time::Duration;
 
+use tokio::sync::watch;
 use vltava_node::config::Config;
 use vltava_node::health::Component;
 use vltava_node::notify;
@@ -47,13 +48,19 @@ impl MissingMounts {
     }
 }
 
-/// Waits until the node has the volumes that it needs, and says so in its log, its readiness and to systemd.
-pub async fn wait(config: &Config, readiness: &Component) -> MissingMounts {
+/// Waits until the node has the volumes that it needs, and says so in its log and readiness, to systemd, and in the
+/// `state` that `vltava probe` reads.
+pub async fn wait(config: &Config, readiness: &Component, state: &watch::Sender<String>) -> MissingMounts {
+    let previous = state.borrow().clone();
     let mut outage = Outage::default();
     loop {
         let missing = MissingMounts::find(config).await;
-        let Some(point) = &missing.required else { return missing };
+        let Some(point) = &missing.required else {
+            state.send_replace(previous);
+            return missing;
+        };
         let why = format!("waiting for a volume to be mounted at {}", point.display());
+        state.send_replace(why.clone());
         readiness.not_ready(&why);
         if outage.record_failure(&why).is_some() {
             // systemd would otherwise end the start after its timeout.

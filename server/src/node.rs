@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use vltava_access::Access;
 use vltava_broker::{Broker, BrokerHandle};
@@ -115,15 +116,16 @@ pub struct NodeHandle {
 }
 
 /// Starts a node. Its ports are bound when this returns; `health()` has its readiness. `descriptors`
-/// limits its open files and connections.
+/// limits its open files and connections. `state` receives the reason while the start waits for a volume.
 pub fn run_node(
     config: Config,
     version: &'static str,
     descriptors: Descriptors,
     fatal: FatalHandler,
+    state: watch::Sender<String>,
 ) -> LocalBoxFuture<'static, Result<NodeHandle, StartError>> {
     // Unless it is boxed, a future is compiled in the crate that polls it, and the binary is recompiled for every commit.
-    Box::pin(start(config, version, descriptors, fatal))
+    Box::pin(start(config, version, descriptors, fatal, state))
 }
 
 async fn start(
@@ -131,6 +133,7 @@ async fn start(
     version: &'static str,
     descriptors: Descriptors,
     fatal: FatalHandler,
+    state: watch::Sender<String>,
 ) -> Result<NodeHandle, StartError> {
     let configured = config.clone();
     let (security, console) = vltava_threads::offload_waiting(move || {
@@ -138,7 +141,7 @@ async fn start(
         Ok::<_, StartError>((Arc::new(security), ConsoleAccess::open(&configured)?))
     })
     .await??;
-    let unmounted_dirs = wait_for_mounts(&config, &security).await?;
+    let unmounted_dirs = wait_for_mounts(&config, &security, &state).await?;
     let mut storage = config.storage.clone();
     storage.log_dirs.retain(|dir| !unmounted_dirs.contains(dir));
     let roles = config.roles;
@@ -319,7 +322,11 @@ async fn start(
 
 /// Returns the log directories that stay offline. While the node waits, it serves only `/health/live`, so that a
 /// platform does not replace the machine, and other nodes find its ports closed.
-async fn wait_for_mounts(config: &Config, security: &Security) -> Result<Vec<PathBuf>, StartError> {
+async fn wait_for_mounts(
+    config: &Config,
+    security: &Security,
+    state: &watch::Sender<String>,
+) -> Result<Vec<PathBuf>, StartError> {
     let mut missing = MissingMounts::find(config).await;
     if missing.required.is_some() {
         let health = Health::new();
@@ -330,7 +337,7 @@ async fn wait_for_mounts(config: &Config, security: &Security) -> Result<Vec<Pat
             let listener = security.certificates.secure(&ListenerName::Http, listener);
             HttpServer::spawn(ListenerName::Http, |stop| http::serve(listener, pages, stop))
         });
-        missing = mounts::wait(config, &readiness).await;
+        missing = mounts::wait(config, &readiness, state).await;
         if let Some(server) = http {
             Stages::new().then("closing HTTP", CLOSE_HTTP_TIMEOUT, server.close()).run().await;
         }

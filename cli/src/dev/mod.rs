@@ -7,6 +7,7 @@ mod temporary_dir;
 use std::io::{self, ErrorKind};
 use std::time::{Duration, Instant};
 
+use tokio::sync::watch;
 use vltava_commands::dev_topics::{self, TopicSpec};
 use vltava_commands::exit::{CliError, CliResult};
 use vltava_commands::node_args::DevArgs;
@@ -75,7 +76,7 @@ async fn start(configs: Vec<Config>, fatal: FatalHandler) -> Result<Vec<NodeHand
     let descriptors = Descriptors::share(limits::raise_open_files(), configs.len(), connections_max);
     let mut nodes = Vec::new();
     for config in configs {
-        match run_node(config, crate::VERSION, descriptors, fatal.clone()).await {
+        match run_node(config, crate::VERSION, descriptors, fatal.clone(), watch::Sender::default()).await {
             Ok(node) => nodes.push(node),
             Err(error) => {
                 stop(nodes).await;

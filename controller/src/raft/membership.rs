@@ -120,6 +120,10 @@ impl Members {
         vltava_threads::lock(&self.local.duplicate_seen_at).map(|at| at.elapsed())
     }
 
+    pub(crate) fn is_outvoted(&self) -> bool {
+        self.local.reverts.is_outvoted()
+    }
+
     /// Adds an observer. One with a voter's node id is left to `succession`.
     ///
     /// # Errors

@@ -20,6 +20,7 @@ pub(crate) struct RevertState {
     lenient_term: AtomicU64,
     /// The term of the latest leader that has contradicted this controller's committed entries, or 0.
     contradicted_term: AtomicU64,
+    is_outvoted: AtomicBool,
 }
 
 impl RevertState {
@@ -56,7 +57,14 @@ impl RevertState {
                  metadata\" in docs/operating/virtual-machines.md"
             );
         }
-        self.contradicted_term.load(Ordering::Acquire) == term
+        let is_refused = self.contradicted_term.load(Ordering::Acquire) == term;
+        self.is_outvoted.store(is_refused, Ordering::Release);
+        is_refused
+    }
+
+    /// Whether this controller has refused the latest leader that called it.
+    pub(crate) fn is_outvoted(&self) -> bool {
+        self.is_outvoted.load(Ordering::Acquire)
     }
 
     /// Accepts reverted voters in `term`. That is safe only if every voter has confirmed that it has no entry that

@@ -160,6 +160,10 @@ impl Admin for AdminService {
             Err(QueueError::NotActive { leader }) => leader,
             Err(_) => None,
         };
+        if self.members.is_outvoted() && leader != Some(self.me) {
+            // Its description would be of another history. Health recognises the word "outvoted".
+            return Err(Status::unavailable("it was outvoted by controllers that lack metadata"));
+        }
         let duplicate_seen_ms_ago =
             self.members.duplicate_seen_ago().map(|ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX));
         let describer_condition = self

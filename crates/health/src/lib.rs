@@ -186,7 +186,8 @@ impl Health {
         problems.extend(quorum.iter().flat_map(|quorum| quorum.problems(snapshot.healing.as_ref())));
         let active_controller = quorum.as_ref().and_then(|quorum| quorum.leader);
         let mut others = Vec::new();
-        let unavailable = snapshot.unavailable();
+        let absent =
+            partitions::AbsentBrokers { unavailable: snapshot.unavailable(), refused: snapshot.refused() };
         let mut expired = quorum.as_ref().map(quorum::Quorum::with_expired_certificate).unwrap_or_default();
         expired.extend(brokers::with_expired_certificate(&snapshot.conditions));
         let brokers = value_or_problem(&snapshot.cluster, "brokers", &mut others)
@@ -204,7 +205,7 @@ impl Health {
         others.extend(
             partitions
                 .iter()
-                .flat_map(|partitions| partitions.problems(&unavailable, out_of_sync_remedy.as_deref())),
+                .flat_map(|partitions| partitions.problems(&absent, out_of_sync_remedy.as_deref())),
         );
         others.extend(snapshot.topics.as_ref().ok().and_then(|topics| restores::problem(topics)));
         let mirrors =

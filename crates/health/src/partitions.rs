@@ -169,16 +169,14 @@ impl<'a> Partitions<'a> {
         Some(FaultTolerance { nodes, limit: format!("{} {need} {what}", some_of(&tight)) })
     }
 
-    /// `unavailable` are the brokers that do not serve: they are reported as problems of their own, and here
-    /// as causes.
-    pub fn problems(&self, unavailable: &BTreeSet<u32>, out_of_sync_remedy: Option<&str>) -> Vec<Problem> {
+    pub fn problems(&self, absent: &AbsentBrokers, out_of_sync_remedy: Option<&str>) -> Vec<Problem> {
         let select = |is_wanted: &dyn Fn(&Partition<'_>) -> bool| {
             self.0.iter().filter(|partition| is_wanted(partition)).collect::<Vec<_>>()
         };
-        let mut problems = leaderless_problems(select(&|it| !it.has_leader), unavailable);
+        let mut problems = leaderless_problems(select(&|it| !it.has_leader), absent);
         let refusing = select(&|it| it.has_leader && it.lacks_replicas());
         if !refusing.is_empty() {
-            let cause = Cause::of(&refusing, unavailable);
+            let cause = Cause::of(&refusing, absent);
             let what = format!(
                 "partitions with fewer in-sync replicas than min.insync.replicas reject writes with \
                  acks=all{}: {}",
@@ -190,7 +188,7 @@ impl<'a> Partitions<'a> {
         }
         let in_few_racks = select(&|it| it.has_leader && !it.lacks_replicas() && !it.is_writable());
         if !in_few_racks.is_empty() {
-            let cause = Cause::of(&in_few_racks, unavailable);
+            let cause = Cause::of(&in_few_racks, absent);
             let what = format!(
                 "partitions whose in-sync replicas span fewer racks than min.insync.racks reject writes with \
                  acks=all{}: {}",
@@ -204,7 +202,7 @@ impl<'a> Partitions<'a> {
         }
         let behind = select(&|it| it.is_writable() && !it.is_complete());
         if !behind.is_empty() {
-            let cause = Cause::of(&behind, unavailable);
+            let cause = Cause::of(&behind, absent);
             let what =
                 format!("partitions have replicas that are not in sync{}: {}", cause.since(), cause.names);
             let remedy = cause.remedy(out_of_sync_remedy.unwrap_or(
@@ -215,8 +213,7 @@ impl<'a> Partitions<'a> {
         }
         let damaged = select(&|it| it.is_damaged);
         if !damaged.is_empty() {
-            let what =
-                format!("partitions have corrupted replicas: {}", Cause::of(&damaged, unavailable).names);
+            let what = format!("partitions have corrupted replicas: {}", Cause::of(&damaged, absent).names);
             let remedy = "they are rebuilt automatically if another replica is intact: see docs/operating/troubleshooting.md";
             problems.push(Problem::new("damaged", what, remedy));
         }
@@ -225,7 +222,7 @@ impl<'a> Partitions<'a> {
 }
 
 /// One problem for each remedy.
-fn leaderless_problems(partitions: Vec<&Partition<'_>>, unavailable: &BTreeSet<u32>) -> Vec<Problem> {
+fn leaderless_problems(partitions: Vec<&Partition<'_>>, absent: &AbsentBrokers) -> Vec<Problem> {
     let offline = |since: &str, partitions: &[&Partition<'_>], remedy: String| {
         let what = format!("partitions without a leader are offline{since}: {}", some_of(partitions));
         Problem::refusing("leaderless", what, remedy)
@@ -242,7 +239,7 @@ fn leaderless_problems(partitions: Vec<&Partition<'_>>, unavailable: &BTreeSet<u
         without_candidate.into_iter().partition(|it| !it.missing_directories.is_empty());
     let mut problems = Vec::new();
     if !others.is_empty() {
-        let cause = Cause::of(&others, unavailable);
+        let cause = Cause::of(&others, absent);
         let remedy = cause.remedy(&format!(
             "`vltava topics describe` names the brokers that hold them: see their logs. {TIERED}"
         ));
@@ -270,7 +267,7 @@ fn leaderless_problems(partitions: Vec<&Partition<'_>>, unavailable: &BTreeSet<u
         problems.push(offline(&since, partitions, remedy));
     }
     if let Some(first) = lost.first() {
-        let cause = Cause::of(&lost, unavailable);
+        let cause = Cause::of(&lost, absent);
         let remedy = cause.remedy(&format!(
             "no replica is known to have all committed records: start their brokers, then elect the best replica of each, \
              which may lose records: `{}`. {TIERED}",
@@ -281,24 +278,33 @@ fn leaderless_problems(partitions: Vec<&Partition<'_>>, unavailable: &BTreeSet<u
     problems
 }
 
+/// The brokers that do not serve. They are reported as problems of their own, and here as causes.
+pub(super) struct AbsentBrokers {
+    pub unavailable: BTreeSet<u32>,
+    /// Those that run already, so that starting them is no remedy.
+    pub refused: BTreeSet<u32>,
+}
+
 /// Why partitions lack replicas.
 struct Cause {
     /// Some of the partitions.
     names: String,
     /// The unavailable brokers, if they explain all missing replicas; else none.
     unavailable: BTreeSet<u32>,
+    /// Those of them that the controllers refuse.
+    refused: BTreeSet<u32>,
 }
 
 impl Cause {
-    fn of(partitions: &[&Partition<'_>], unavailable: &BTreeSet<u32>) -> Self {
+    fn of(partitions: &[&Partition<'_>], absent: &AbsentBrokers) -> Self {
         // Without a leader, only the replicas that can be elected count, if there are any.
         let awaited = |it: &&Partition<'_>| match (it.has_leader, [it.in_sync, it.elr].concat()) {
             (false, eligible) if !eligible.is_empty() => eligible,
             _ => it.missing.clone(),
         };
         let missing: BTreeSet<u32> = partitions.iter().flat_map(awaited).collect();
-        let is_explained = !missing.is_empty() && missing.is_subset(unavailable);
-        Self { names: some_of(partitions), unavailable: if is_explained { missing } else { BTreeSet::new() } }
+        let unavailable = if missing.is_subset(&absent.unavailable) { missing } else { BTreeSet::new() };
+        Self { names: some_of(partitions), refused: &unavailable & &absent.refused, unavailable }
     }
 
     fn since(&self) -> String {
@@ -312,6 +318,12 @@ impl Cause {
     fn remedy(&self, otherwise: &str) -> String {
         match self.unavailable.len() {
             0 => otherwise.to_owned(),
+            _ if !self.refused.is_empty() => {
+                format!(
+                    "to resolve this, follow the remedy for the refusal of {}",
+                    named_nodes("broker", &self.refused)
+                )
+            }
             _ => format!("to resolve this, start {}", named_nodes("broker", &self.unavailable)),
         }
     }

@@ -35,6 +35,8 @@ enum VoterFault {
     DiskReplaced(String),
     /// It lacks entries that it had stored.
     Reverted,
+    /// It refuses a leader that lacks entries which it has committed.
+    Outvoted,
     /// The number of missing log entries.
     Behind(u64),
 }
@@ -42,7 +44,11 @@ enum VoterFault {
 impl VoterFault {
     fn of(voter: &QuorumReplica) -> Option<Self> {
         if let Some(why) = &voter.silence {
-            return Some(Self::Unreachable(why.clone()));
+            return Some(if why.contains("outvoted") {
+                Self::Outvoted
+            } else {
+                Self::Unreachable(why.clone())
+            });
         }
         if !voter.answering_directory_id.is_empty() {
             return Some(Self::DiskReplaced(directory(&voter.answering_directory_id)));
@@ -198,6 +204,15 @@ impl Voter {
             VoterFault::Reverted => (
                 format!("controller {id} at {address} can't vote: its disk was reverted to an older state"),
                 "start all other voters, and restart those that run: it then starts over like an empty one"
+                    .to_owned(),
+            ),
+            VoterFault::Outvoted => (
+                format!(
+                    "controller {id} at {address} can't vote: it was outvoted by controllers that lack metadata, as after \
+                     their disks were reverted"
+                ),
+                "keep its disk, which may have the only copy of that metadata, and see \"The controllers have lost metadata\" \
+                 in docs/operating/virtual-machines.md"
                     .to_owned(),
             ),
             VoterFault::Behind(lag) => (

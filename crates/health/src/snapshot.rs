@@ -122,6 +122,11 @@ impl ClusterSnapshot {
         brokers.filter(|broker| is_unavailable(broker.state())).map(|broker| broker.node_id).collect()
     }
 
+    /// Brokers that run, but that the controllers do not let join.
+    pub(super) fn refused(&self) -> BTreeSet<u32> {
+        self.conditions.iter().filter(|it| it.registration_refusal.is_some()).map(|it| it.broker_id).collect()
+    }
+
     /// `None` if the brokers could not be listed.
     pub(super) fn broker_racks(&self) -> Option<BrokerRacks> {
         self.cluster.as_ref().ok().map(|cluster| broker_racks(&cluster.brokers))

@@ -120,6 +120,8 @@ fn a_node_waits_for_its_metadata_volume_and_runs_without_another() {
     cluster.configure(1, &format!("mount.points = [{metadata:?}, {second:?}]"));
     cluster.spawn(1);
     wait_not_ready(&cluster, 1, "waiting for a volume to be mounted");
+    let probe = cluster.cli(&["probe", "ready", "--pid", &cluster.pid(1).to_string()]);
+    assert!(probe.err.contains(&format!("mounted at {}", metadata.display())), "{}", probe.err);
     assert!(!cluster.data(1).exists(), "it has written to the mount point");
 
     let Some(metadata_volume) = SmallDisk::mount(&metadata, "200m") else {
@@ -302,7 +304,12 @@ fn a_replica_that_two_reverted_disks_outvote_halts_until_it_is_released() {
     records += &produce(&cluster, TOPIC, "new");
 
     cluster.spawn(4);
-    run_remedy(&cluster, &wait_remedy(&cluster, "halted-replica", "broker 4"));
+    let remedy = wait_remedy(&cluster, "halted-replica", "broker 4");
+    for flags in [&[][..], &["--elect"]] {
+        let other = cluster.cli(&[&["brokers", "release-replica", "2", "--topic", TOPIC], flags].concat());
+        assert_eq!(other.code, Some(3), "{}{}", other.out, other.err);
+    }
+    run_remedy(&cluster, &remedy);
     wait_healthy(&mut cluster);
     assert_eq!(consume(&cluster, TOPIC), records);
     assert_replicas_agree(&mut cluster, "released replica", TOPIC, 1);
@@ -432,6 +439,9 @@ impl RevertedMajority {
 #[test]
 fn an_outvoted_node_keeps_its_records_and_can_be_elected() {
     let RevertedMajority { mut cluster, records, .. } = RevertedMajority::new().outvote_node_3();
+    let health = wait_health(&cluster, "two healthy controllers", |it| it["controllers"]["healthy"] == 2);
+    let problems = health["problems"].to_string();
+    assert!(problems.contains("was outvoted") && !problems.contains("start broker 3"), "{problems}");
     cluster.kill(3);
     fs::remove_dir_all(cluster.data(3).join("metadata")).expect("the manual advises this");
     cluster.spawn(3);

@@ -5,7 +5,7 @@ use serde::Serialize;
 use vltava_proto::v1::{BrokerRepair, RepairBrokerRequest};
 
 use crate::context::Context;
-use crate::exit::{CliError, CliResult};
+use crate::exit::{CliError, CliResult, Failure};
 use crate::output::{self, counted};
 use crate::{client, confirmation};
 
@@ -31,7 +31,7 @@ Example:
 
 A replica halts rather than delete committed records, as after its leader's disk was reverted. `vltava cluster \
 health` names such replicas. They may have the only copy of those records, so copy their directories first if you \
-need them.")]
+need them. The command exits with 3 if none of the selected replicas has halted.")]
 pub struct ReleaseReplicaArgs {
     /// The broker's `node.id`
     id: u32,
@@ -105,7 +105,16 @@ async fn repair(
     sentence: impl Fn(&str) -> String,
 ) -> CliResult {
     let broker = request.broker_id;
+    let is_release = matches!(request.repair(), BrokerRepair::ReleaseReplicas | BrokerRepair::ElectReplicas);
     let replicas = client::admin(context)?.repair_broker(request).await?;
+    if is_release && replicas == 0 {
+        return Err(CliError::new(
+            Failure::NotFound,
+            format!(
+                "no such replica has halted on broker {broker}; `vltava cluster health` names those that have"
+            ),
+        ));
+    }
     output::print(context.format, &RepairReport { broker, replicas }, |_| {
         sentence(&counted(replicas.into(), "replica"))
     })

@@ -42,6 +42,18 @@ fn without_a_quorum_no_remedy_needs_one() {
 }
 
 #[test]
+fn no_remedy_starts_or_empties_an_outvoted_node() {
+    let health = Health::of(&snapshot_with(|snapshot| {
+        without_node_3(snapshot);
+        snapshot.quorum.as_mut().unwrap().voters[2].silence = Some("it was outvoted".into());
+        snapshot.conditions[2].registration_refusal = Some("the controllers lack metadata".into());
+    }));
+    assert_eq!(kinds(&health.problems), "controller broker under-replicated");
+    assert_eq!(health.controllers, Some(Count { all: 3, healthy: 2 }));
+    assert!(health.problems.iter().all(|it| !it.remedy.contains("start")), "{health:?}");
+}
+
+#[test]
 fn a_short_log_is_a_reverted_disk_only_without_a_leader() {
     let shorten = |voters: &mut [QuorumReplica]| {
         voters[1].log_end_offset = Some(5);
