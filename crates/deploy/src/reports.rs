@@ -70,8 +70,17 @@ impl Broker {
 pub struct LogDirectory {
     pub path: String,
     pub failed: bool,
-    #[serde(default)]
-    pub log_bytes: u64,
+}
+
+#[derive(Deserialize)]
+pub struct BrokerDescription {
+    pub log_dirs: Option<Vec<LogDirectory>>,
+    pub partitions: Vec<HostedReplica>,
+}
+
+#[derive(Deserialize)]
+pub struct HostedReplica {
+    pub directory: Option<String>,
 }
 
 #[derive(Deserialize)]

@@ -17,6 +17,7 @@ BINARY = os.environ["VLTAVA_BIN"]
 INVENTORY = WORK / "cluster.conf"
 SECURITY = WORK / "vltava-security"
 PATIENCE = 180
+TWO_DISKS = 'log.dirs = ["/var/lib/vltava/data", "/disk2/vltava"]'
 
 
 def run(*command: str | Path, text: str = "") -> str:
@@ -43,6 +44,11 @@ def host_file(host: int, path: str) -> Path:
     return WORK / f"hosts/{host}/root{path}"
 
 
+def mount_dead_disk(host: int, path: str) -> None:
+    """A FUSE mount without a server fails every access, as XFS does after it has shut down."""
+    on_host(host, f"mount -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0,allow_other dead {path} 3<> /dev/fuse")
+
+
 def is_activating(host: int) -> bool:
     return host_file(host, "/usr/local/lib/vltava-previous").exists()
 
@@ -60,6 +66,10 @@ def vltava(arguments: str, text: str = "") -> str:
 
 def query(arguments: str) -> Any:
     return json.loads(vltava(f"{arguments} --output json"))
+
+
+def failed_directories(node: int) -> list[str]:
+    return [it["path"] for it in query(f"brokers describe {node}")["log_dirs"] if it["failed"]]
 
 
 def use_brokers(*hosts: int) -> None:
@@ -137,7 +147,7 @@ def restarting(*hosts: int) -> Iterator[None]:
 def list_files() -> set[str]:
     """Lists everything on the root disks, with change times, apart from logs and the nodes' own data."""
     roots = [host_file(host, "") for host in booted_hosts()]
-    ignored = ["-regex", r".*/var/\(log\|lib/vltava/data\)", "-prune"]
+    ignored = ["-regex", r".*/\(var/log\|var/lib/vltava/data\|disk2/vltava\)", "-prune"]
     return set(run("find", *roots, *ignored, "-o", "-type", "d", "-print", "-o", "-printf", "%p %C@\n").splitlines())
 
 

@@ -7,15 +7,19 @@ from deployment import (
     BINARY,
     INVENTORY,
     SECURITY,
+    TWO_DISKS,
     WORK,
     address,
     append,
+    appended,
     boot,
     deploy,
     edit,
+    failed_directories,
     host_file,
     interrupt_and_repeat,
     is_activating,
+    mount_dead_disk,
     on_host,
     query,
     refuse,
@@ -115,6 +119,30 @@ def exclude_a_second_operator() -> None:
     deploy("up")
 
 
+def start_a_broker_whose_first_disk_is_dead() -> None:
+    with appended(f"[node 5]\n{TWO_DISKS}"):
+        deploy("down 5")
+        on_host(5, "cd /var/lib; mv vltava old; mkdir vltava; mount -t tmpfs disk1 vltava; cp -a old/. vltava")
+        deploy("up")
+        deploy("down 5")
+        mount_dead_disk(5, "/var/lib/vltava")
+        deploy("up --timeout 30s", f"node 5 ({address(5)}) is started", code=1)
+        equal("the failed directories", failed_directories(5), ["/var/lib/vltava/data"])
+        on_host(5, "systemctl stop vltava; umount /var/lib/vltava")
+        deploy("up")
+
+
+def drop_a_disk_that_has_an_empty_partition() -> None:
+    vltava("topics create empty --replication-factor 1")
+    vltava("topics reassign empty --to 5")
+    vltava("brokers move-replica 5 --topic empty --partition 0 --to /disk2/vltava")
+    refuse("restart 5", "move-replica")
+    vltava("brokers move-replica 5 --topic empty --partition 0 --to /var/lib/vltava/data")
+    deploy("restart 5")
+    equal("the directories", len(query("brokers describe 5")["log_dirs"]), 1)
+    vltava("topics delete empty --now --yes")
+
+
 def remove_a_lost_broker() -> None:
     vltava("topics reassign greetings --to 4")
     on_host(5, "systemctl disable --quiet --now vltava ssh")
@@ -138,6 +166,8 @@ run_stages(
     check_the_new_certificate_instead_of_the_installed_one,
     rotate,
     exclude_a_second_operator,
+    start_a_broker_whose_first_disk_is_dead,
+    drop_a_disk_that_has_an_empty_partition,
     remove_a_lost_broker,
     start_over_with_a_generated_ca,
 )

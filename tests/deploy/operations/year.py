@@ -8,6 +8,7 @@ from deployment import (
     BINARY,
     INVENTORY,
     SECURITY,
+    TWO_DISKS,
     WORK,
     address,
     append,
@@ -15,10 +16,12 @@ from deployment import (
     boot,
     deploy,
     edit,
+    failed_directories,
     host_file,
     interrupt,
     interrupt_and_repeat,
     is_activating,
+    mount_dead_disk,
     on_host,
     query,
     refuse,
@@ -34,7 +37,6 @@ from traffic import create_user, traffic
 
 OLD_BINARY = run(ROOT / "tests/releases/binary", "0.5.0")
 OLD_COMMIT = dict(map(str.split, (ROOT / "tests/releases/versions").read_text().splitlines()))["0.5.0"]
-TWO_DISKS = 'log.dirs = ["/var/lib/vltava/data", "/disk2/vltava"]'
 
 
 def served_certificate(host: int) -> str:
@@ -43,10 +45,6 @@ def served_certificate(host: int) -> str:
 
 def keystore(host: int) -> str:
     return f"node-{address(host)}.pem"
-
-
-def failed_directories(node: int) -> list[bool]:
-    return [directory["failed"] for directory in query(f"brokers describe {node}")["log_dirs"]]
 
 
 def voter_addresses() -> list[str]:
@@ -93,7 +91,8 @@ def add_a_disk() -> None:
     refuse("check", f"+ {TWO_DISKS}", code=0)
     with restarting(1, 2, 3):
         interrupt_and_repeat("restart", lambda: is_activating(2))
-    equal("the failed directories", [failed_directories(1), failed_directories(2)], [[False, False]] * 2)
+    for node in [1, 2]:
+        equal("the failures", [it["failed"] for it in query(f"brokers describe {node}")["log_dirs"]], [False, False])
 
 
 def add_a_node() -> None:
@@ -203,14 +202,13 @@ def replace_a_voter() -> None:
 
 def restart_with_a_dead_disk() -> None:
     deploy("down 2")
-    # A FUSE mount without a server fails every access, as XFS does after it has shut down.
-    options = "fd=3,rootmode=40000,user_id=0,group_id=0,allow_other"
-    on_host(2, f"umount /disk2; mount -i -t fuse -o {options} dead /disk2 3<> /dev/fuse")
+    on_host(2, "umount /disk2")
+    mount_dead_disk(2, "/disk2")
     deploy("up --timeout 30s", f"node 2 ({address(2)}) is started", code=1)
-    equal("the failed directories", failed_directories(2), [False, True])
+    equal("the failed directories", failed_directories(2), ["/disk2/vltava"])
     on_host(2, "grep -q /disk2 /etc/systemd/system/vltava.service.d/mounts.conf; umount /disk2; mount /disk2")
     deploy("restart 2")
-    equal("the failed directories", failed_directories(2), [False, False])
+    equal("the failed directories", failed_directories(2), [])
 
 
 run_stages(install_with_the_released_script, repair_a_node_with_a_foreign_ca)

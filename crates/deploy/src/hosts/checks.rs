@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::facts::HostFacts;
 use super::inventory::Node;
 use super::properties::{CONFIG_DIR, Properties};
-use crate::reports::{BrokerList, QuorumReport};
+use crate::reports::{BrokerDescription, QuorumReport};
 
 /// Well above the time that an SSH command takes, which the measurement includes.
 const CLOCK_SKEW_MAX_SECONDS: i64 = 60;
@@ -152,23 +152,28 @@ fn check_security_mode(host: &Candidate<'_>, hosts: &[Candidate<'_>]) -> Option<
     })
 }
 
-/// A config must not drop a role or a log directory while the cluster counts on it.
+/// A config must not drop a role or a log directory while the cluster counts on it. `broker` is `None` if the node is
+/// not registered.
 pub fn check_removals(
     id: u32,
     config: &Properties,
-    brokers: &BrokerList,
+    broker: Option<&BrokerDescription>,
     quorum: &QuorumReport,
 ) -> Option<String> {
-    if !config.has_role("broker") && brokers.find(id).is_some() {
+    if !config.has_role("broker") && broker.is_some() {
         return Some(format!(
             "node {id} would no longer be a broker: run `vltava brokers decommission {id}` first"
         ));
     }
     let kept = config.log_dirs();
-    let mut used = brokers.find(id).into_iter().flat_map(|broker| broker.log_dirs.iter().flatten());
-    if let Some(dir) =
-        used.find(|dir| !dir.failed && dir.log_bytes > 0 && !kept.contains(&dir.path.clone().into()))
-    {
+    // A partition without records counts too, because it has no leader once its only copy is gone.
+    let replicas = || broker.into_iter().flat_map(|broker| &broker.partitions);
+    let mut dirs = broker.into_iter().flat_map(|broker| broker.log_dirs.iter().flatten());
+    if let Some(dir) = dirs.find(|dir| {
+        !dir.failed
+            && !kept.contains(&dir.path.clone().into())
+            && replicas().any(|replica| replica.directory.as_ref() == Some(&dir.path))
+    }) {
         return Some(format!(
             "node {id} has replicas in {}: keep it in log.dirs until `vltava brokers move-replica` has moved them. To abandon \
              them, run `deploy/cluster down {id}` first",
@@ -290,28 +295,30 @@ mod tests {
 
     #[test]
     fn a_role_that_the_cluster_counts_on_is_kept() {
-        let brokers =
-            serde_json::from_str(r#"{"brokers": [{"id": 1, "state": "active", "endpoints": []}]}"#).unwrap();
+        let broker = BrokerDescription { log_dirs: None, partitions: Vec::new() };
         let quorum =
             serde_json::from_str(r#"{"voters": [{"id": 1, "directory_id": ""}], "observers": []}"#).unwrap();
         for (role, remedy) in [("controller", "decommission 1"), ("broker", "quorum remove 1")] {
             let config = Properties::parse(&format!("process.roles = '{role}'")).unwrap();
-            assert!(check_removals(1, &config, &brokers, &quorum).unwrap().contains(remedy));
-            assert_eq!(check_removals(2, &config, &brokers, &quorum), None);
+            assert!(check_removals(1, &config, Some(&broker), &quorum).unwrap().contains(remedy));
+            assert_eq!(check_removals(2, &config, None, &quorum), None);
         }
     }
 
     #[test]
-    fn only_an_empty_or_failed_directory_is_dropped() {
+    fn only_a_directory_that_has_failed_or_has_no_replicas_is_dropped() {
         let config = Properties::parse("log.dirs = '/a'").unwrap();
         let quorum = QuorumReport { voters: Vec::new(), observers: Vec::new() };
-        for (path, failed, bytes, is_refused) in
-            [("/b", false, 1, true), ("/b", true, 1, false), ("/b", false, 0, false), ("/a", false, 1, false)]
-        {
-            let dir = serde_json::json!({"path": path, "failed": failed, "log_bytes": bytes});
-            let list = serde_json::json!({"brokers": [{"id": 1, "state": "active", "endpoints": [], "log_dirs": [dir]}]});
-            let brokers = serde_json::from_value(list).unwrap();
-            assert_eq!(check_removals(1, &config, &brokers, &quorum).is_some(), is_refused, "{dir}");
+        for (path, failed, used, is_refused) in [
+            ("/b", false, "/b", true),
+            ("/b", true, "/b", false),
+            ("/b", false, "/a", false),
+            ("/a", false, "/a", false),
+        ] {
+            let dir = serde_json::json!({"path": path, "failed": failed, "log_bytes": 0});
+            let described = serde_json::json!({"log_dirs": [dir], "partitions": [{"directory": used}]});
+            let broker = serde_json::from_value(described).unwrap();
+            assert_eq!(check_removals(1, &config, Some(&broker), &quorum).is_some(), is_refused, "{dir}");
         }
     }
 }

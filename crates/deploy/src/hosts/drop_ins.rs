@@ -1,7 +1,7 @@
 //! The systemd settings that follow from a node's data directories.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::facts::HostFacts;
 use super::properties::Properties;
@@ -31,10 +31,16 @@ pub fn sandbox(config: &Properties) -> String {
     );
     // systemd does not start a service if one of its `ReadWritePaths` returns an I/O error, even with a leading
     // hyphen. The directories are therefore not listed, and only the system's own files stay read-only.
-    match dirs.iter().all(|dir| dir.starts_with(STATE_DIR)) {
-        true => "[Service]\n".to_owned(),
-        false => "[Service]\nProtectSystem=full\n".to_owned(),
+    let mut unit = "[Service]\n".to_owned();
+    if !dirs.iter().all(|dir| dir.starts_with(STATE_DIR)) {
+        unit += "ProtectSystem=full\n";
     }
+    // Each of these settings has that effect for the state directory, so they go if the node can run without it.
+    let is_elsewhere = |dir: &PathBuf| !dir.starts_with(STATE_DIR);
+    if config.metadata_dir().iter().all(is_elsewhere) && config.data_dirs().iter().any(is_elsewhere) {
+        unit += "ReadWritePaths=\nStateDirectory=\nWorkingDirectory=/\n";
+    }
+    unit
 }
 
 fn escape(path: &Path) -> String {
@@ -62,5 +68,16 @@ mod tests {
         assert!(!is_open("log.dirs = '/var/lib/vltava/data'\nremote.log.storage.url = 's3://bucket'"));
         assert!(is_open("log.dirs = '/var/lib/vltava/data,/disk2'"));
         assert!(is_open("remote.log.storage.url = '/mnt/store'"));
+    }
+
+    #[test]
+    fn the_state_directory_is_required_only_if_the_node_needs_it() {
+        let is_required =
+            |text: &str| !sandbox(&Properties::parse(text).unwrap()).contains("StateDirectory=");
+        let disks = "log.dirs = '/var/lib/vltava/data,/disk2'";
+        assert!(is_required("process.roles = 'broker'\nlog.dirs = '/var/lib/vltava/data'"));
+        assert!(is_required(&format!("{disks}\nprocess.roles = 'broker,controller'")));
+        assert!(!is_required(&format!("{disks}\nprocess.roles = 'broker'")));
+        assert!(!is_required(&format!("{disks}\nmetadata.log.dir = '/disk2/metadata'")));
     }
 }

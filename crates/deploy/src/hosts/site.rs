@@ -175,12 +175,16 @@ impl<'a> Site<'a> {
             let drops_role =
                 ["broker", "controller"].iter().any(|role| old.has_role(role) && !host.config.has_role(role));
             if drops_role || old.log_dirs().iter().any(|dir| !host.config.log_dirs().contains(dir)) {
-                let brokers = self.cluster().query("brokers list")?;
-                let quorum = self.cluster().query("quorum describe")?;
+                let cluster = self.cluster();
+                let id = host.node.id;
+                let is_registered = cluster.list_brokers(&[])?.find(id).is_some();
+                let broker =
+                    is_registered.then(|| cluster.query(&format!("brokers describe {id}"))).transpose()?;
+                let quorum = cluster.query("quorum describe")?;
                 refuse_if_any(Vec::from_iter(checks::check_removals(
-                    host.node.id,
+                    id,
                     &host.config,
-                    &brokers,
+                    broker.as_ref(),
                     &quorum,
                 )))?;
             }

@@ -29,6 +29,7 @@ impl Ssh<'_> {
         command.args(["-o", "BatchMode=yes", "-o", "ConnectTimeout=10", "-o", "ServerAliveInterval=15"]);
         command.arg(&self.node.login);
         let words = ["sh", "-c", AS_ROOT, "sh"].iter().chain(words);
+        // Any login shell must read these words. The quoting of health's remedies uses `$'…'`, which dash lacks.
         command.args(words.map(|word| format!("'{}'", word.replace('\'', r"'\''"))));
         command
     }
