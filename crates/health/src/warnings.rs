@@ -143,9 +143,11 @@ fn wrong_clock(role: &str, node: u32, error_ms: i64) -> Option<Problem> {
 fn broker_clock(broker: &BrokerCondition, has_leader: bool) -> Option<Problem> {
     let id = broker.broker_id;
     wrong_clock("broker", id, broker.clock_error_ms).or_else(|| {
+        // A broker without a session cannot compare its clock, however right that is.
+        let has_session = has_leader && broker.registration_refusal.is_none();
         let what = format!(
             "broker {id} has paused time-based retention: {}",
-            broker.retention_hold.as_ref().filter(|_| has_leader)?
+            broker.retention_hold.as_ref().filter(|_| has_session)?
         );
         let remedy =
             "compare the machines' clocks, and have them follow a time server: `timedatectl set-ntp true`";

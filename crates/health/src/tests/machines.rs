@@ -47,7 +47,9 @@ fn no_remedy_starts_or_empties_an_outvoted_node() {
         without_node_3(snapshot);
         snapshot.quorum.as_mut().unwrap().voters[2].silence = Some("it was outvoted".into());
         snapshot.conditions[2].registration_refusal = Some("the controllers lack metadata".into());
+        snapshot.conditions[2].retention_hold = Some("no majority agrees on the time".into());
     }));
+    assert!(!kinds(&health.warnings).contains("clock"), "{health:?}");
     assert_eq!(kinds(&health.problems), "controller broker under-replicated");
     assert_eq!(health.controllers, Some(Count { all: 3, healthy: 2 }));
     assert!(health.problems.iter().all(|it| !it.remedy.contains("start")), "{health:?}");
