@@ -107,9 +107,9 @@ impl ActiveTerm {
         self.wall_clocks().record(broker, wall_clock_ms, self.started_at.elapsed());
     }
 
-    /// The estimated wall clocks of the registered brokers that sent a heartbeat.
+    /// The estimated wall clocks of the brokers that have a vote on the time and sent a heartbeat.
     pub(crate) fn wall_clocks_of(&self, image: &Image) -> Vec<BrokerClock> {
-        self.wall_clocks().estimate(self.started_at.elapsed(), |broker| image.broker(broker).is_some())
+        self.wall_clocks().estimate(self.started_at.elapsed(), |broker| image.has_clock_vote(broker))
     }
 
     pub(crate) fn median_wall_ms(&self, image: &Image) -> Option<i64> {

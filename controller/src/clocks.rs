@@ -25,16 +25,16 @@ impl BrokerClocks {
         self.0.insert(broker, ClockReading { wall_clock_ms, received_at: now });
     }
 
-    /// Estimates the current wall clock of each broker that is still registered.
-    pub(crate) fn estimate(&self, now: Duration, is_registered: impl Fn(NodeId) -> bool) -> Vec<BrokerClock> {
-        let registered = self.0.iter().filter(|(broker, _)| is_registered(**broker));
+    /// Estimates the current wall clock of each broker that still has a vote on the time.
+    pub(crate) fn estimate(&self, now: Duration, has_vote: impl Fn(NodeId) -> bool) -> Vec<BrokerClock> {
+        let voters = self.0.iter().filter(|(broker, _)| has_vote(**broker));
         let clock = |(broker, reading): (&NodeId, &ClockReading)| {
             let since =
                 i64::try_from(now.saturating_sub(reading.received_at).as_millis()).unwrap_or(i64::MAX);
             let wall_clock_ms = reading.wall_clock_ms.map(|then| then.saturating_add(since));
             BrokerClock { broker_id: broker.get(), wall_clock_ms }
         };
-        registered.map(clock).collect()
+        voters.map(clock).collect()
     }
 }
 

@@ -83,9 +83,9 @@ impl Clock {
         self.state().time.latest_at(now, own)
     }
 
-    /// Updates the time from the brokers' clocks, as sent by the active controller. `registered` is the
-    /// number of brokers in the cluster.
-    pub fn update(&self, me: NodeId, clocks: &[BrokerClock], registered: usize) {
+    /// Updates the time from the brokers' clocks, as sent by the active controller. `voters` is the
+    /// number of brokers that have a vote on the time, including this one.
+    pub fn update(&self, me: NodeId, clocks: &[BrokerClock], voters: usize) {
         let now = monotonic_ms();
         let others = || clocks.iter().filter(|clock| clock.broker_id != me.get());
         let leads: Vec<i64> =
@@ -93,7 +93,7 @@ impl Clock {
         // Nodes of release 0.1.0 report no time and have no vote: a broker with only such peers counts as
         // alone.
         let silent = others().filter(|clock| clock.wall_clock_ms.is_none()).count();
-        let brokers = if clocks.is_empty() { 1 } else { registered.saturating_sub(silent) };
+        let brokers = if clocks.is_empty() { 1 } else { voters.saturating_sub(silent) };
         let own = own_lead();
         let mut state = self.state();
         let before = (state.time.corrected_ms(), state.time.is_confirmed());
@@ -125,8 +125,12 @@ impl Clock {
         self.state().time.is_confirmed().then(|| self.now_ms())
     }
 
-    /// How far this machine's wall clock is ahead of the cluster's time.
+    /// How far this machine's wall clock is ahead of the cluster's time. It is 0 while that time is uncertain,
+    /// because the wall clock may be the one that is right.
     pub fn error_ms(&self) -> i64 {
+        if self.certain_ms().is_err() {
+            return 0;
+        }
         let own = own_lead();
         self.state().time.error_ms(own)
     }
@@ -140,7 +144,7 @@ impl Clock {
         let before = std::mem::replace(&mut self.state().logged, LoggedStatus { hold, is_wrong });
         match hold {
             Some(reason) if before.hold != hold => {
-                tracing::warn!(%reason, "retention by time is on hold: no record is deleted for its age");
+                tracing::warn!(%reason, "retention by time is on hold: no record, offset or transactional id is deleted for its age");
             }
             None if before.hold.is_some() => tracing::info!("retention by time resumes"),
             Some(_) | None => {}
@@ -170,5 +174,16 @@ mod tests {
         assert!(difference.abs() < 5_000, "{difference} ms");
         let clock = Clock::default();
         assert!((clock.now_ms() - wall_ms()).abs() < 1_000);
+    }
+
+    #[test]
+    fn a_clock_that_was_corrected_is_not_called_wrong_while_the_time_is_uncertain() {
+        let clock = Clock::default();
+        clock.state().time = ClusterTime::new(own_lead() + 86_400_000);
+        assert_eq!(clock.certain_ms(), Err(HoldReason::Unconfirmed));
+        assert_eq!(clock.error_ms(), 0);
+        clock.update(NodeId::new(1), &[], 1);
+        assert_eq!(clock.certain_ms(), Err(HoldReason::Jumped));
+        assert_eq!(clock.error_ms(), 0);
     }
 }

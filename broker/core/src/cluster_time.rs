@@ -14,11 +14,14 @@ const AGREEMENT_MS: i64 = 60_000;
 /// Why retention by time is on hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum HoldReason {
-    /// No majority has agreed on the time since this process started.
+    /// No majority has reported a time since this process started.
     #[error(
-        "no majority of the brokers agrees on the time: set their clocks, and unregister brokers that are gone"
+        "no majority of the brokers has reported its time: start the stopped brokers, and decommission those that are gone"
     )]
     Unconfirmed,
+    /// A majority has reported, but none has agreed since this process started.
+    #[error("no majority of the brokers agrees on the time: set their clocks")]
+    Disagreement,
     /// This is the only broker, and its clock was set.
     #[error(
         "the wall clock jumped while this broker ran, and no other broker is available to confirm the time: check the clock, then restart"
@@ -31,6 +34,8 @@ pub enum HoldReason {
 enum TimeSource {
     /// This machine's clock as it was at startup, not confirmed yet.
     Unconfirmed,
+    /// The same, although enough brokers have reported.
+    Disputed,
     /// This machine's clock, because there is no other.
     Own,
     /// The same, after it jumped.
@@ -73,7 +78,11 @@ impl ClusterTime {
     /// vote, including this one.
     pub fn compare(&mut self, monotonic_ms: i64, own: i64, others: &[i64], brokers: usize) {
         if brokers <= 1 {
-            return self.follow_own_clock(own);
+            // When the other voters leave, a clock that they had outvoted must not become the source.
+            if self.source != TimeSource::Median || self.error_ms(own).saturating_abs() <= JUMP_MS {
+                self.follow_own_clock(own);
+            }
+            return;
         }
         let mut leads: Vec<i64> = others.iter().copied().chain([own]).collect();
         leads.sort_unstable();
@@ -81,7 +90,8 @@ impl ClusterTime {
         let agrees = |lead: &&i64| lead.abs_diff(median) <= AGREEMENT_MS.unsigned_abs();
         if leads.iter().filter(agrees).count() * 2 <= brokers {
             if self.source != TimeSource::Median {
-                self.source = TimeSource::Unconfirmed;
+                let has_majority = leads.len() * 2 > brokers;
+                self.source = if has_majority { TimeSource::Disputed } else { TimeSource::Unconfirmed };
             }
             return;
         }
@@ -111,7 +121,7 @@ impl ClusterTime {
     }
 
     pub fn is_confirmed(&self) -> bool {
-        self.source != TimeSource::Unconfirmed
+        !matches!(self.source, TimeSource::Unconfirmed | TimeSource::Disputed)
     }
 
     /// The time that retention may use, or why retention by time is on hold.
@@ -121,6 +131,7 @@ impl ClusterTime {
         }
         match self.source {
             TimeSource::Unconfirmed => Err(HoldReason::Unconfirmed),
+            TimeSource::Disputed => Err(HoldReason::Disagreement),
             TimeSource::Jumped => Err(HoldReason::Jumped),
             TimeSource::Own | TimeSource::Median => Ok(self.at(monotonic_ms)),
         }
@@ -169,7 +180,7 @@ mod tests {
             let mut time = ClusterTime::new(wrong);
             time.compare(10, wrong, &[wrong, RIGHT], 5);
             time.compare(20, wrong, &[wrong, RIGHT, RIGHT], 5);
-            assert_eq!(time.certain(30, wrong), Err(HoldReason::Unconfirmed));
+            assert_eq!(time.certain(30, wrong), Err(HoldReason::Disagreement));
             time.compare(40, wrong, &[wrong, RIGHT, RIGHT, RIGHT], 5);
             assert_eq!(time.certain(50, wrong), Ok(RIGHT + 50));
         }
@@ -179,7 +190,7 @@ mod tests {
     fn two_clocks_that_disagree_confirm_nothing() {
         let mut time = ClusterTime::new(RIGHT);
         time.compare(10, RIGHT, &[RIGHT + DAY], 2);
-        assert_eq!(time.certain(20, RIGHT), Err(HoldReason::Unconfirmed));
+        assert_eq!(time.certain(20, RIGHT), Err(HoldReason::Disagreement));
         time.compare(30, RIGHT, &[RIGHT + 100], 2);
         assert_eq!(time.certain(40, RIGHT), Ok(RIGHT + 40));
     }
@@ -218,6 +229,27 @@ mod tests {
         assert_eq!((time.at(7), time.latest_at(7, 50_000)), (48_107, 50_007));
         for wrong in [20_000, 500_000] {
             assert_eq!(time.latest_at(7, wrong), 48_107);
+        }
+    }
+
+    #[test]
+    fn half_of_the_voters_confirm_nothing_and_are_not_said_to_disagree() {
+        let mut time = ClusterTime::new(RIGHT);
+        time.compare(10, RIGHT, &[RIGHT, RIGHT], 6);
+        assert_eq!(time.certain(20, RIGHT), Err(HoldReason::Unconfirmed));
+        time.compare(30, RIGHT, &[RIGHT, RIGHT], 5);
+        assert_eq!(time.certain(40, RIGHT), Ok(RIGHT + 40));
+    }
+
+    #[test]
+    fn the_last_voter_keeps_the_agreed_time_until_its_own_clock_is_right() {
+        for error in ERRORS {
+            let mut time = ClusterTime::new(RIGHT + error);
+            time.compare(10, RIGHT + error, &[RIGHT, RIGHT], 3);
+            time.compare(20, RIGHT + error, &[], 1);
+            assert_eq!(time.certain(30, RIGHT + error), Ok(RIGHT + 30));
+            time.compare(40, RIGHT + 5, &[], 1);
+            assert_eq!(time.certain(50, RIGHT + 5), Ok(RIGHT + 55));
         }
     }
 }

@@ -7,6 +7,7 @@ use tokio::task::JoinSet;
 use tonic::{Request, Response, Status};
 use vltava_access::ThrottledClient;
 use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::cluster_time::HoldReason;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, disks, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::mirror_control::local_status;
@@ -177,6 +178,7 @@ async fn describe_remote(
 fn describe_local(services: &Services) -> BrokerCondition {
     let state = &services.state;
     let now_ms = state.clock.now_ms();
+    let hold = state.clock.certain_ms().err();
     let reverted = state.lost_replicas.reverted().filter(|it| it.found_at.elapsed() < REVERT_REPORT_PERIOD);
     let reverted_directories =
         reverted.iter().flat_map(|it| &it.directories).map(|id| state.directories.path(*id));
@@ -193,7 +195,9 @@ fn describe_local(services: &Services) -> BrokerCondition {
         error: None,
         levels: Some(LevelRange::SUPPORTED.into()),
         clock_error_ms: state.clock.error_ms(),
-        retention_hold: state.clock.certain_ms().err().map(|hold| hold.to_string()),
+        retention_hold: hold.map(|hold| hold.to_string()),
+        clock_hold: hold.map_or(v1::ClockHold::Unspecified, clock_hold).into(),
+        limits: Vec::new(),
         certificates: (state.options.certificates)().into_iter().map(certificate_expiry).collect(),
         filling_directories: disks::filling(state).into_iter().map(filling_directory).collect(),
         abandoned_groups: services.groups.lags.load().abandoned(now_ms, state.image().mirrors()),
@@ -230,6 +234,14 @@ fn describe_local(services: &Services) -> BrokerCondition {
             .connection_limits
             .is_subset_max_reached()
             .then(|| state.limits().connections),
+    }
+}
+
+fn clock_hold(reason: HoldReason) -> v1::ClockHold {
+    match reason {
+        HoldReason::Unconfirmed => v1::ClockHold::NoMajority,
+        HoldReason::Disagreement => v1::ClockHold::Disagreement,
+        HoldReason::Jumped => v1::ClockHold::Jumped,
     }
 }
 

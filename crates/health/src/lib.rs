@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `quorum` | which controllers can vote |
 //! | `brokers` | which brokers and log directories serve |
+//! | `clocks` | which clocks are wrong, and which brokers do not trust their time |
 //! | `links` | which brokers are slow, or cannot be reached by others |
 //! | `machines` | which machines were replaced, remounted, cloned or reverted |
 //! | `partitions` | which partitions take reads and writes, and how many replicas they have to tolerance |
@@ -22,6 +23,7 @@
 
 mod brokers;
 mod capacity;
+mod clocks;
 pub mod healing;
 mod links;
 mod machines;
@@ -208,6 +210,9 @@ impl Health {
                 .flat_map(|partitions| partitions.problems(&absent, out_of_sync_remedy.as_deref())),
         );
         others.extend(snapshot.topics.as_ref().ok().and_then(|topics| restores::problem(topics)));
+        let unconfirmed = clocks::unconfirmed_brokers(snapshot);
+        let refusing = partitions.as_ref().map(|it| it.scheduled_on(&unconfirmed)).unwrap_or_default();
+        others.extend(clocks::refused_schedules(snapshot, &refusing));
         let mirrors =
             mirrors::MirrorFindings::of(snapshot.conditions.iter().flat_map(|it| &it.mirror_problems));
         others.extend(mirrors.problems);
@@ -231,7 +236,7 @@ impl Health {
             controllers: quorum.as_ref().map(quorum::Quorum::count),
             brokers,
             partitions: partitions.as_ref().map(partitions::Partitions::count),
-            writable_partitions: partitions.as_ref().map(partitions::Partitions::writable),
+            writable_partitions: partitions.as_ref().map(|it| it.writable() - refusing.len()),
             moving_partitions: snapshot.moves.iter().count(),
             log_directories: directories,
             problems,
@@ -294,6 +299,9 @@ fn clients(partitions: Option<&partitions::Partitions<'_>>, read_only: u32, prob
     }
     if is_refused(brokers::FULL_DISK) {
         refused.push("a full disk rejects writes".to_owned());
+    }
+    if is_refused(clocks::UNCONFIRMED_TIME) {
+        refused.push("scheduled topics reject writes until the brokers agree on the time".to_owned());
     }
     if is_refused(capacity::CONNECTION_LIMIT) {
         refused.push("a broker accepts no Kafka connections".to_owned());

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use vltava_model::configs::table::DELIVER_TO;
 use vltava_model::racks::{BrokerRacks, MinInsync};
 use vltava_model::{DirectoryId, NodeId};
 use vltava_proto::v1::{MissingDirectory, PartitionDescription, TopicDescription};
@@ -21,6 +22,9 @@ pub(super) struct Partition<'a> {
     topic: &'a str,
     index: u32,
     pub has_leader: bool,
+    pub leader: Option<u32>,
+    /// Whether its topic has `deliver.to`.
+    is_scheduled: bool,
     /// The replicas in sync.
     pub in_sync: &'a [u32],
     /// The replicas that are not in sync, without those that still copy the partition for the first time.
@@ -58,6 +62,8 @@ impl<'a> Partition<'a> {
             topic: &topic.name,
             index: metadata.partition,
             has_leader: metadata.leader.is_some(),
+            leader: metadata.leader,
+            is_scheduled: topic.configs.get(DELIVER_TO.name()).is_some_and(|to| !to.trim().is_empty()),
             missing: moves.behind(&topic.name, metadata),
             min_insync: MinInsync::new(topic.min_insync_replicas.unwrap_or(1), min_racks, countable),
             racks: racks.unwrap_or(&NO_RACKS),
@@ -153,6 +159,12 @@ impl<'a> Partitions<'a> {
 
     pub fn writable(&self) -> usize {
         self.0.iter().filter(|partition| partition.is_writable()).count()
+    }
+
+    /// The partitions of scheduled topics that these brokers lead, among those that count as writable.
+    pub fn scheduled_on(&self, leaders: &BTreeSet<u32>) -> Vec<&Partition<'a>> {
+        let scheduled = self.0.iter().filter(|it| it.is_scheduled && it.is_writable());
+        scheduled.filter(|it| it.leader.is_some_and(|leader| leaders.contains(&leader))).collect()
     }
 
     /// How many brokers may fail, whichever they are, before a partition that takes writes has too few

@@ -11,6 +11,7 @@ use vltava_proto::v1::{
 
 use super::snapshot::ConfigValues;
 use super::{ClusterSnapshot, Problem, brokers, named_nodes, quorum, size_text, some_of};
+use crate::clocks::wrong_clock;
 use crate::healing::HealingStatus;
 use crate::moves::{Moves, is_automatic, obstacle};
 use crate::shell::CommandLine;
@@ -23,9 +24,6 @@ const ANONYMOUS: &str = "ANONYMOUS";
 
 /// Warn 30 days before a certificate expires.
 pub const CERTIFICATE_WARNING_MS: i64 = 30 * 24 * 60 * 60 * 1000;
-
-/// A smaller difference between clocks is no warning.
-const CLOCK_ERROR_MAX_MS: u64 = 10_000;
 
 /// Warn when a disk will be full within this time.
 const FULL_SOON_SECONDS: u64 = 24 * 60 * 60;
@@ -40,9 +38,7 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     warnings.extend(
         brokers.filter_map(|it| expiring_certificate(it.broker_id, &it.certificates, snapshot.now_ms)),
     );
-    // Brokers compare their clocks through the active controller.
-    let has_leader = snapshot.quorum.as_ref().is_ok_and(|quorum| quorum.leader_id.is_some());
-    warnings.extend(snapshot.conditions.iter().filter_map(|broker| broker_clock(broker, has_leader)));
+    warnings.extend(crate::clocks::warnings(snapshot));
     warnings.extend(crate::machines::warnings(snapshot));
     warnings.extend(controller_machines(snapshot));
     warnings.extend(controllers_without_vote(snapshot));
@@ -129,30 +125,6 @@ fn expiring_certificate(node: u32, certificates: &[CertificateExpiry], now_ms: i
     };
     let what = format!("the certificate of node {node} {when}: {}", some_of(&listeners));
     Some(Problem::new("certificate", what, quorum::RENEW_CERTIFICATES))
-}
-
-fn wrong_clock(role: &str, node: u32, error_ms: i64) -> Option<Problem> {
-    (error_ms.unsigned_abs() > CLOCK_ERROR_MAX_MS).then(|| {
-        let side = if error_ms > 0 { "ahead of" } else { "behind" };
-        let off = duration_text(error_ms.unsigned_abs() / 1000);
-        let what = format!("the clock of {role} {node}'s machine is {off} {side} the others'");
-        Problem::new("clock", what, "have the machine follow a time server: `timedatectl set-ntp true`")
-    })
-}
-
-fn broker_clock(broker: &BrokerCondition, has_leader: bool) -> Option<Problem> {
-    let id = broker.broker_id;
-    wrong_clock("broker", id, broker.clock_error_ms).or_else(|| {
-        // A broker without a session cannot compare its clock, however right that is.
-        let has_session = has_leader && broker.registration_refusal.is_none();
-        let what = format!(
-            "broker {id} has paused time-based retention: {}",
-            broker.retention_hold.as_ref().filter(|_| has_session)?
-        );
-        let remedy =
-            "compare the machines' clocks, and have them follow a time server: `timedatectl set-ntp true`";
-        Some(Problem::new("clock", what, remedy))
-    })
 }
 
 /// Disks, certificates and clocks of nodes that are only controllers. The others report theirs as brokers.

@@ -2,6 +2,7 @@
 //! do not delay expiry.
 
 use vltava_tests::fixtures::support::RECOVERY;
+use vltava_tests::fixtures::warnings::wait_warned;
 use vltava_tests::{Clocks, Cluster, ClusterOptions, Role, cluster, wait};
 
 const MONTH_S: i64 = 30 * 86_400;
@@ -129,4 +130,27 @@ fn an_idle_topic_expires_despite_frequent_restarts() {
         cluster.wait_ready();
     }
     cluster.assert_healthy();
+}
+
+#[test]
+fn a_lone_node_keeps_committed_offsets_after_its_clock_jumped_and_asks_for_a_restart() {
+    let cluster = Cluster::with(ClusterOptions {
+        nodes: vec![Role::Both],
+        extra: "offsets.retention.check.interval.ms = 100".to_owned(),
+        clocks: Clocks::Shifted,
+        ..ClusterOptions::default()
+    });
+    create(&cluster, "orders", "1", &[]);
+    produce(&cluster, "orders");
+    cluster.cli(&["consume", "orders", "--group", "billing", "--from-beginning", "--max-messages", "1"]).ok();
+    for shift in [MONTH_S, 0] {
+        cluster.shift_clock(1, shift);
+        wait_warned(&cluster, "clock", "the wall clock jumped");
+        // Nothing shows that a check has kept the offsets, so this waits for ten of them.
+        std::thread::sleep(std::time::Duration::from_secs(1));
+    }
+    let described = cluster.cli(&["groups", "describe", "billing"]).out;
+    assert!(described.contains("orders"), "{described}");
+    let health = cluster.cli(&["cluster", "health"]).out;
+    assert!(health.contains("restart broker 1") && !health.contains("behind the others"), "{health}");
 }

@@ -409,7 +409,13 @@ fn handle_message(
             let is_active = reply.state() == WireState::Active;
             if is_active {
                 // Once this broker is unfenced, its image has all brokers.
-                state.clock.update(state.node_id, &reply.clocks, state.image().brokers().count());
+                let image = state.image();
+                let has_vote = |node: NodeId| node == state.node_id || image.has_clock_vote(node);
+                let voters = image.brokers().filter(|broker| has_vote(broker.node_id)).count();
+                // Controllers up to release 0.5.0 also extrapolate the clocks of evacuated brokers.
+                let mut clocks = reply.clocks.clone();
+                clocks.retain(|clock| has_vote(NodeId::new(clock.broker_id)));
+                state.clock.update(state.node_id, &clocks, voters);
             }
             state.set_active(is_active);
             if reply.has_duplicate {

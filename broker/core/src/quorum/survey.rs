@@ -54,7 +54,10 @@ pub async fn describe(state: &BrokerState) -> Result<DescribeQuorumResponse, Ref
             if let Ok(response) = &response {
                 directories.insert(address.clone(), response.describer_directory_id.clone());
                 if let Some(condition) = response.describer_condition.clone() {
-                    let clock_error_ms = condition.clock_ms.saturating_sub(state.clock.now_ms());
+                    let clock_error_ms = state
+                        .clock
+                        .certain_ms()
+                        .map_or(0, |now_ms| condition.clock_ms.saturating_sub(now_ms));
                     conditions.insert(address.clone(), ControllerCondition { clock_error_ms, ..condition });
                 }
             }

@@ -273,7 +273,7 @@ async fn prepare(
     }
     // With a clock that is behind, the records would be due too early.
     if config.delivery.is_some()
-        && let Err(why @ HoldReason::Unconfirmed) = state.clock.certain_ms()
+        && let Err(why @ (HoldReason::Unconfirmed | HoldReason::Disagreement)) = state.clock.certain_ms()
     {
         let message = format!("no records can be scheduled now: {why}");
         return Err(Refusal::new(ErrorCode::LeaderNotAvailable, message).into());

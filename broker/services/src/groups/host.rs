@@ -326,7 +326,9 @@ impl GroupHost {
             let is_kept = |group: &GroupId, key: &OffsetKey| {
                 is_waited_for(group, key) || deleted_topics::is_dormant(&image, key)
             };
-            groups.expire(context.wall_ms, is_kept, out);
+            if let Ok(now_ms) = self.state.clock.certain_ms() {
+                groups.expire(now_ms, is_kept, out);
+            }
             if self.state.check_current(&image).is_ok() {
                 groups.delete_obsolete_offsets(
                     |key, committed| deleted_topics::is_obsolete(&image, key, committed),

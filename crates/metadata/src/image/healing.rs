@@ -61,6 +61,13 @@ impl Image {
         config
     }
 
+    /// Whether a broker counts towards the majority that confirms the cluster's time. A stopped one does. An
+    /// evacuated one does not until it returns, or losses that are months apart would add up to a majority.
+    pub fn has_clock_vote(&self, node: NodeId) -> bool {
+        let mut absences = self.healing().absences.iter();
+        self.broker(node).is_some() && !absences.any(|it| it.node_id == node.get() && it.is_evacuated)
+    }
+
     /// The fenced brokers, and the unregistered ones that have replicas of live topics.
     pub fn missing_brokers(&self) -> BTreeSet<NodeId> {
         let known = self.brokers().map(|broker| broker.node_id).chain(self.topics.live.index().holders());

@@ -21,7 +21,7 @@ use super::topic::is_dead_letter_topic_of;
 
 /// A redriven record gets this broker's time. With a clock that is behind, its time to live would be over at once.
 pub fn check_clock(state: &BrokerState, group: &GroupId) -> Result<(), Refusal> {
-    if let Err(why @ HoldReason::Unconfirmed) = state.clock.certain_ms()
+    if let Err(why @ (HoldReason::Unconfirmed | HoldReason::Disagreement)) = state.clock.certain_ms()
         && configs::share_group(&state.image(), &state.options, group.as_str()).record_ttl_ms.is_some()
     {
         let message = format!("a group with share.record.ttl.ms cannot redrive records now: {why}");

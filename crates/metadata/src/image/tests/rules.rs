@@ -387,3 +387,25 @@ fn an_unreadable_limit_falls_back_to_the_next_layer_and_spares_the_others() {
     let limits = image.broker_limits(node(1), &|_| None);
     assert_eq!((limits.connections, limits.connections_per_address), (7, 3));
 }
+
+#[test]
+fn a_stopped_broker_has_a_clock_vote_and_an_evacuated_one_has_none_until_it_returns() {
+    use vltava_proto::v1::{BrokerAbsence, HealingRecord};
+
+    let mut image = image();
+    let fenced = |id: u32| BrokerImage { state: BrokerState::Fenced, ..broker(id, id.into()) };
+    let absences = vec![
+        BrokerAbsence { node_id: 2, ..BrokerAbsence::default() },
+        BrokerAbsence { node_id: 3, is_evacuated: true, ..BrokerAbsence::default() },
+    ];
+    let records = [
+        record::level(Level::HIGHEST),
+        record::broker(&fenced(2)),
+        record::broker(&fenced(3)),
+        record::healing(HealingRecord { absences, ..HealingRecord::default() }),
+    ];
+    image.apply(image.offset(), &records).unwrap();
+    assert_eq!([1, 2, 3, 4].map(|id| image.has_clock_vote(node(id))), [true, true, false, false]);
+    image.apply(image.offset(), &[record::broker(&broker(3, 3))]).unwrap();
+    assert!(image.has_clock_vote(node(3)));
+}
