@@ -440,3 +440,17 @@ tests:
         expr: ALERTS
         exp_samples:
           - {labels: 'ALERTS{alertname="VltavaHealingStalled", alertstate="firing", severity="warning", kind="full-disk"}', value: 1}
+
+  - name: omitted lag and a limit that is four fifths full alert
+    interval: 1m
+    input_series:
+      - {series: 'vltava_group_lag_left_out{instance="a"}', values: "0x10 50x30"}
+      - {series: 'vltava_limit_used_entries{instance="a", limit="transactional-ids"}', values: "79x10 80x30"}
+      - {series: 'vltava_limit_max_entries{instance="a", limit="transactional-ids"}', values: "100x40"}
+    promql_expr_test:
+      - {eval_time: 10m, expr: ALERTS}
+      - eval_time: 30m
+        expr: ALERTS
+        exp_samples:
+          - {labels: 'ALERTS{alertname="VltavaGroupLagOmitted", alertstate="firing", instance="a", severity="warning"}', value: 1}
+          - {labels: 'ALERTS{alertname="VltavaLimitNearlyReached", alertstate="firing", instance="a", limit="transactional-ids", severity="warning"}', value: 1}

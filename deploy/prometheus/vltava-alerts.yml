@@ -308,6 +308,26 @@ groups:
             Its consumers are too slow or not running. `vltava groups describe` shows the members and the lagging
             partitions. Delete the group if it is no longer needed.
 
+      - alert: VltavaGroupLagOmitted
+        expr: vltava_group_lag_left_out > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} omits {{ $value }} series of consumer lag"
+          description: >-
+            VltavaGroupLags cannot fire for them. Groups without members are omitted first. Delete the groups that have
+            ended, or lower offsets.retention.minutes. See docs/reference/limits.md.
+
+      - alert: VltavaLimitNearlyReached
+        expr: vltava_limit_used_entries / vltava_limit_max_entries >= 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The limit {{ $labels.limit }} is {{ $value | humanizePercentage }} full on {{ $labels.instance }}"
+          description: >-
+            New entries are refused or omitted when it is full. `vltava cluster health` prints the remedy. See
+            docs/reference/limits.md.
+
       # Above `transaction.max.timeout.ms`, which is 15 minutes unless it was changed.
       - alert: VltavaTransactionHangs
         expr: max by (cluster) (vltava_transactions_oldest_seconds) > 960

@@ -11,7 +11,7 @@ use super::access_rules::{check_level, check_names, invalid, malformed, too_many
 use super::{Decision, Refusal, View};
 
 /// How many quotas a cluster may have: each broker keeps all of them.
-const QUOTAS_MAX: usize = 100_000;
+const QUOTAS_MAX: usize = vltava_metadata::AccessImage::ENTRIES_MAX;
 
 /// Sets quotas, and removes those without a value.
 ///

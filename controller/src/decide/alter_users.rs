@@ -18,7 +18,7 @@ use super::access_rules::{check_level, too_many};
 use super::{Decision, Refusal, View};
 
 /// How many users a cluster may have: each node keeps all of them.
-const USERS_MAX: usize = 100_000;
+const USERS_MAX: usize = vltava_metadata::AccessImage::ENTRIES_MAX;
 
 /// Sets and deletes passwords; each change succeeds or fails by itself.
 ///

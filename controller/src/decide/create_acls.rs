@@ -12,7 +12,7 @@ use super::access_rules::{check_level, check_names, invalid, malformed, too_many
 use super::{Decision, Refusal, View};
 
 /// How many ACLs a cluster may have: each node keeps all of them, sorted for authorisation.
-const ACLS_MAX: usize = 100_000;
+const ACLS_MAX: usize = vltava_metadata::AccessImage::ENTRIES_MAX;
 
 /// Adds ACLs; each succeeds or fails by itself. An existing one is no error.
 ///

@@ -9,8 +9,7 @@ use vltava_proto::v1::MetadataRecord;
 
 use super::{Refusal, View, offset_after};
 
-/// Keeps a mirror's record near the size of one Raft entry, even with the longest names.
-pub(super) const DELETED_TOPICS_MAX: usize = 2_000;
+pub(super) const DELETED_TOPICS_MAX: usize = Mirror::DELETED_TOPICS_MAX;
 
 /// A version that no earlier decision has used, also for a mirror that was deleted and created again.
 pub(super) fn next_version(view: &View) -> u64 {

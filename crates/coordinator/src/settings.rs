@@ -87,7 +87,7 @@ pub struct ShareSettings {
     pub heartbeat_interval: Duration,
     /// `group.share.max.size`.
     pub members_max: usize,
-    /// The most share groups of one coordinator. They do not expire.
+    /// The most share groups of one coordinator. Only those without members and state make room for others.
     pub groups_max: usize,
 }
 

@@ -1,5 +1,7 @@
 //! Warnings about brokers whose work or memory grows faster than they can reduce it.
 
+use std::collections::BTreeSet;
+
 use vltava_proto::v1::BrokerCondition;
 
 use crate::warnings::duration_text;
@@ -10,12 +12,39 @@ pub(crate) const CONNECTION_LIMIT: &str = "connection-limit";
 /// Warn when a log has been due for compaction for this long.
 const COMPACTION_DELAY_MAX_SECONDS: u64 = 15 * 60;
 
+/// Warn when a limit is this full. The alert `VltavaLimitNearlyReached` has the same threshold.
+const LIMIT_WARNING_PERCENT: u64 = 80;
+
 pub(crate) fn warnings(conditions: &[BrokerCondition]) -> impl Iterator<Item = Problem> {
     conditions
         .iter()
         .flat_map(|broker| [compaction_backlog(broker), many_producer_ids(broker), connection_limit(broker)])
         .flatten()
         .filter(|problem| !problem.refuses_requests)
+        .chain(filling_limits(conditions))
+}
+
+/// One warning for each limit, from the broker that uses the most: all brokers report the limits on metadata.
+fn filling_limits(conditions: &[BrokerCondition]) -> Vec<Problem> {
+    let mut filling: Vec<_> = conditions
+        .iter()
+        .flat_map(|broker| broker.limits.iter().map(move |limit| (broker.broker_id, limit)))
+        .filter(|(_, it)| it.used.saturating_mul(100) >= it.max.saturating_mul(LIMIT_WARNING_PERCENT))
+        .collect();
+    filling.sort_by_key(|(_, limit)| std::cmp::Reverse(limit.used));
+    let mut names = BTreeSet::new();
+    let mut warnings = Vec::new();
+    for (broker, limit) in filling {
+        if names.insert(&limit.name) {
+            let state = if limit.used >= limit.max { "reached" } else { "nearly reached" };
+            let what = format!(
+                "broker {broker} has {state} the limit of {} {}: there are {}",
+                limit.max, limit.entries, limit.used
+            );
+            warnings.push(Problem::new("limit", what, limit.remedy.clone()));
+        }
+    }
+    warnings
 }
 
 fn compaction_backlog(broker: &BrokerCondition) -> Option<Problem> {
@@ -70,7 +99,7 @@ fn many_producer_ids(broker: &BrokerCondition) -> Option<Problem> {
 
 #[cfg(test)]
 mod tests {
-    use vltava_proto::v1::CompactionBacklog;
+    use vltava_proto::v1::{CompactionBacklog, LimitUsage};
 
     use super::*;
 
@@ -117,5 +146,23 @@ mod tests {
             let brokers = [BrokerCondition { reached_connection_limit, ..Default::default() }];
             assert_eq!((warnings(&brokers).count(), refusals(&brokers).count()), expected);
         }
+    }
+
+    #[test]
+    fn a_filling_limit_is_reported_once_for_the_fullest_broker() {
+        let broker = |broker_id: u32, used: u64| {
+            let limit = LimitUsage {
+                name: "acls".into(),
+                entries: "ACLs".into(),
+                used,
+                max: 100,
+                ..Default::default()
+            };
+            BrokerCondition { broker_id, limits: vec![limit], ..Default::default() }
+        };
+        assert!(problems(broker(1, 79)).is_empty());
+        assert!(problems(broker(1, 80))[0].contains("nearly reached"));
+        let texts: Vec<String> = warnings(&[broker(1, 80), broker(2, 100)]).map(|it| it.what).collect();
+        assert_eq!(texts, ["broker 2 has reached the limit of 100 ACLs: there are 100"]);
     }
 }

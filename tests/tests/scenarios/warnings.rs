@@ -168,3 +168,22 @@ fn a_url_and_a_command_are_called_when_a_warning_begins_and_ends() {
     let failing = cluster.cli(&["cluster", "watch", "--test", "--", "false"]);
     assert!(failing.code == Some(1) && failing.err.contains("false: exit status: 1"), "{failing:?}");
 }
+
+#[test]
+fn the_limit_on_transactional_ids_is_reported_until_they_expire() {
+    let extra = "transaction.state.log.num.partitions = 1\ntransactional.id.max.count = 2\n\
+                 transactional.id.expiration.ms = 25000";
+    let mut cluster = Cluster::with(ClusterOptions {
+        nodes: vec![Role::Both],
+        extra: extra.into(),
+        ..ClusterOptions::default()
+    });
+    create(&cluster, "orders", 1, 1, &[]);
+    for id in ["first", "second"] {
+        Producer::begin(&cluster, Protocol::V2, id, "orders");
+    }
+    wait_warned(&cluster, "limit", "has reached the limit of 2 transactional ids");
+    wait_cleared(&cluster, "limit");
+    Producer::begin(&cluster, Protocol::V2, "third", "orders");
+    cluster.assert_healthy();
+}

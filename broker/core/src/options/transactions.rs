@@ -34,13 +34,14 @@ impl From<&TransactionsConfig> for TransactionOptions {
         let TransactionsConfig {
             timeout_max,
             id_expiration,
+            ids_max,
             topic_partitions,
             topic_replicas,
             topic_min_isr,
             topic_segment_bytes,
         } = *config;
         Self {
-            settings: Settings { timeout_max, expiration: id_expiration, ..Settings::default() },
+            settings: Settings { timeout_max, expiration: id_expiration, ids_max, ..Settings::default() },
             topic_partitions,
             topic_replicas,
             topic_min_isr,

@@ -1,6 +1,7 @@
 //! Lag of consumer groups for `/metrics` and rates, and its reasons: committed offsets come from the coordinators on
 //! this broker, log ends from the partitions' leaders.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vltava_access::ThrottledClient;
 use vltava_broker_core::requests::backlog::{self, Backlog, Query};
-use vltava_coordinator::{Coordinator, GroupId, OffsetAndMetadata, OffsetKey, Position};
+use vltava_coordinator::{Coordinator, GroupId, GroupState, OffsetAndMetadata, OffsetKey, Position};
 use vltava_metadata::MirrorsImage;
 use vltava_model::{Offset, TopicPartition};
 use vltava_node::metrics::{MetricValue, Sample};
@@ -44,6 +45,8 @@ pub struct Lags {
     all: Vec<Lag>,
     /// How many partitions of groups exceed the limit on series.
     left_out: usize,
+    /// The share groups of the coordinator that has the most.
+    pub share_groups: usize,
     /// Clients that were throttled by their quotas.
     throttled: Vec<ThrottledClient>,
     measured_at: Option<Instant>,
@@ -81,51 +84,104 @@ pub async fn run(groups: Arc<GroupCoordinators>) {
     }
 }
 
-/// Committed offsets in the order of the metrics' series, each with the partition's reader.
-type Commits = BTreeMap<(GroupId, OffsetKey), (Position, Reader)>;
+/// Which groups keep their series when there are too many: the first ones in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Rank {
+    /// Their commit times do not count, or their series would come and go with each measurement.
+    HasMembers,
+    Empty {
+        committed_ms: Reverse<i64>,
+    },
+}
 
-/// The first [`MAX_SERIES`] committed offsets, and the total count.
-fn commits(groups: &Coordinator) -> (Commits, usize) {
-    let mut commits = Commits::new();
-    let mut count = 0;
-    for group in groups.list() {
-        let is_shown = count < MAX_SERIES;
-        let readers =
-            groups.describe(&group.id).filter(|_| is_shown).map(|description| Readers::of(&description));
-        for (key, position) in groups.positions(&group.id) {
-            count += 1;
-            if let Some(readers) = readers.as_ref().filter(|_| count <= MAX_SERIES) {
+struct Commit {
+    rank: Rank,
+    group: GroupId,
+    key: OffsetKey,
+    position: Position,
+    reader: Reader,
+}
+
+/// The committed offsets of one or several coordinators.
+#[derive(Default)]
+struct Commits {
+    /// At most [`MAX_SERIES`].
+    shown: Vec<Commit>,
+    /// Including those that are left out.
+    count: usize,
+    share_groups: usize,
+}
+
+impl Commits {
+    /// Offsets of deleted topics, for which `is_gone` is true, take no place.
+    fn of(groups: &Coordinator, is_gone: impl Fn(&OffsetKey, &OffsetAndMetadata) -> bool) -> Self {
+        let mut commits = Self { share_groups: groups.share_group_count(), ..Self::default() };
+        let mut ranked = Vec::new();
+        for group in groups.list() {
+            let mut committed_ms = None;
+            for (_, position) in groups.positions(&group.id).filter(|(key, at)| !is_gone(key, &at.committed))
+            {
+                commits.count += 1;
+                committed_ms = committed_ms.max(Some(position.committed.at_ms));
+            }
+            let Some(committed_ms) = committed_ms.map(Reverse) else { continue };
+            let rank = if group.state == GroupState::Empty {
+                Rank::Empty { committed_ms }
+            } else {
+                Rank::HasMembers
+            };
+            ranked.push((rank, group.id));
+        }
+        ranked.sort_unstable();
+        for (rank, group) in ranked {
+            let room = MAX_SERIES - commits.shown.len();
+            if room == 0 {
+                break;
+            }
+            let Some(description) = groups.describe(&group) else { continue };
+            let readers = Readers::of(&description);
+            let positions = groups.positions(&group).filter(|(key, at)| !is_gone(key, &at.committed));
+            for (key, position) in positions.take(room) {
                 let reader = readers.of_partition(&key);
-                commits.insert((group.id.clone(), key), (position, reader));
+                commits.shown.push(Commit { rank, group: group.clone(), key, position, reader });
             }
         }
+        commits
     }
-    (commits, count)
+
+    fn merge(&mut self, other: Self) {
+        self.count += other.count;
+        self.share_groups = self.share_groups.max(other.share_groups);
+        self.shown.extend(other.shown);
+        if self.shown.len() > MAX_SERIES {
+            self.shown.sort_by(|a, b| (a.rank, &a.group).cmp(&(b.rank, &b.group)));
+            self.shown.truncate(MAX_SERIES);
+        }
+    }
 }
 
 async fn measure(groups: &GroupCoordinators, last: &Lags) -> Lags {
     let state = &groups.state;
     let now = Instant::now();
-    let mut all = Commits::new();
-    let mut count = 0;
-    for (_, found) in requests::ask_each(groups, |turn| commits(turn.groups)).await {
-        // Groups that are still loading appear in the next round.
-        let Ok((commits, total)) = found else { continue };
-        all.extend(commits);
-        count += total;
-        // Keep no more than can be shown.
-        while all.len() > MAX_SERIES {
-            all.pop_last();
-        }
-    }
-    let left_out = count - all.len();
     let image = state.image();
-    all.retain(|(_, key), (position, _)| !topic::is_gone(&image, key, &position.committed));
+    let shared_image = Arc::clone(&image);
+    let found = requests::ask_each(groups, move |turn| {
+        Commits::of(turn.groups, |key, committed| topic::is_gone(&shared_image, key, committed))
+    });
+    let mut commits = Commits::default();
+    // Groups that are still loading appear in the next round.
+    for of_coordinator in found.await.into_iter().filter_map(|(_, found)| found.ok()) {
+        commits.merge(of_coordinator);
+    }
+    let Commits { shown: mut all, count, share_groups } = commits;
+    let left_out = count - all.len();
+    all.sort_unstable_by(|a, b| (&a.group, &a.key).cmp(&(&b.group, &b.key)));
     let known: BTreeMap<_, _> =
         last.all.iter().map(|lag| ((lag.partition, lag.offset), lag.backlog)).collect();
     let mut lags = Vec::with_capacity(all.len());
     let mut queries = Vec::with_capacity(all.len());
-    for ((group, key), (Position { committed: OffsetAndMetadata { offset, .. }, finished }, reader)) in all {
+    for Commit { group, key, position, reader, .. } in all {
+        let Position { committed: OffsetAndMetadata { offset, .. }, finished } = position;
         let Some(topic) = image.topic_named(&key.topic) else { continue };
         let partition = topic.topic_partition(key.partition);
         let before = known.get(&(partition, offset)).filter(|before| is_final(before, offset)).copied();
@@ -152,6 +208,7 @@ async fn measure(groups: &GroupCoordinators, last: &Lags) -> Lags {
     Lags {
         all: lags.collect(),
         left_out,
+        share_groups,
         throttled: state.access().throttled_clients(),
         measured_at: Some(now),
     }
@@ -262,7 +319,7 @@ impl Lags {
             .map(|(id, group_lag)| AbandonedGroup { group_id: id.to_string(), ..group_lag });
         let mut abandoned: Vec<_> =
             named.filter(|group_lag| group_lag.lag_ms >= ABANDONED_AFTER_MS).collect();
-        abandoned.sort_by_key(|group_lag| std::cmp::Reverse(group_lag.lag_ms));
+        abandoned.sort_by_key(|group_lag| Reverse(group_lag.lag_ms));
         abandoned.truncate(MAX_ABANDONED);
         abandoned
     }
@@ -342,28 +399,53 @@ mod tests {
         assert_eq!(reasons, [("0", "no-members", 6.0), ("2", "no-members", 1.0)]);
     }
 
-    #[test]
-    fn series_are_limited() {
-        let mut groups = Coordinator::new(Arc::new(Settings::default()));
+    fn commit(groups: &mut Coordinator, group: &str, partitions: usize, at_ms: i64) {
         let value = OffsetAndMetadata {
             offset: Offset::ZERO,
             leader_epoch: None,
             metadata: "".into(),
-            at_ms: 0,
+            at_ms,
             expires_ms: None,
             topic_id: None,
             is_mirrored: false,
             source: None,
         };
-        let total = MAX_SERIES as u32 + 5;
-        for partition in 0..total {
+        for partition in 0..partitions as u32 {
             groups.replay(Record::Offset {
-                group: "g".into(),
+                group: group.into(),
                 key: key(partition),
                 value: Some(value.clone()),
             });
         }
-        let (found, count) = commits(&groups);
-        assert_eq!((found.len(), count), (MAX_SERIES, total as usize));
+    }
+
+    fn series_of(commits: &Commits, group: &str) -> usize {
+        commits.shown.iter().filter(|it| it.group.as_str() == group).count()
+    }
+
+    #[test]
+    fn series_go_to_groups_with_members_and_then_to_the_latest_commits() {
+        let mut groups = Coordinator::new(Arc::new(Settings::default()));
+        commit(&mut groups, "ended", MAX_SERIES, 1_000);
+        commit(&mut groups, "recent", 5, 2_000);
+        let mut commits = Commits::of(&groups, |_, _| false);
+        assert_eq!((commits.shown.len(), commits.count), (MAX_SERIES, MAX_SERIES + 5));
+        assert_eq!(series_of(&commits, "recent"), 5);
+
+        let mut others = Coordinator::new(Arc::new(Settings::default()));
+        commit(&mut others, "running", 3, 0);
+        let mut running = Commits::of(&others, |_, _| false);
+        running.shown.iter_mut().for_each(|it| it.rank = Rank::HasMembers);
+        commits.merge(running);
+        let series = ["running", "recent", "ended"].map(|group| series_of(&commits, group));
+        assert_eq!(series, [3, 5, MAX_SERIES - 8]);
+    }
+
+    #[test]
+    fn offsets_of_deleted_topics_take_no_series() {
+        let mut groups = Coordinator::new(Arc::new(Settings::default()));
+        commit(&mut groups, "g", MAX_SERIES + 5, 0);
+        let commits = Commits::of(&groups, |key, _| key.partition.get() < 5);
+        assert_eq!((commits.shown.len(), commits.count), (MAX_SERIES, MAX_SERIES));
     }
 }

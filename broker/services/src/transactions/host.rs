@@ -25,8 +25,10 @@ const MAX_OUTCOMES_PER_TURN: usize = 256;
 /// How many marker outcomes may be queued; further ones block their senders.
 const OUTCOME_QUEUE_CAPACITY: usize = 1024;
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often idle transactional ids are expired.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(60 * 60);
+/// The bounds of the time between sweeps for expired ids, and before the first one. A sweep after a start is not
+/// immediate, so that a clock that was wrong at boot can be corrected first.
+const EXPIRY_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const EXPIRY_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 pub struct TransactionHost {
     coordinators: Arc<TransactionCoordinators>,
@@ -39,12 +41,18 @@ pub struct TransactionHost {
     outcomes: mpsc::Receiver<MarkerOutcomes>,
     /// Received outcomes. They stay here until a turn that applied them is durable.
     written: Vec<MarkerOutcomes>,
+    /// Whether the last sweep left expired ids for the next turn.
+    is_sweeping: bool,
 }
 
 impl TransactionHost {
     /// The coordinator of a partition that this broker leads.
     pub fn new(coordinators: Arc<TransactionCoordinators>, log: StateLog, settings: Arc<Settings>) -> Self {
         let (reports, outcomes) = mpsc::channel(OUTCOME_QUEUE_CAPACITY);
+        let topic = log.handle.partition().topic;
+        let partitions = log.state.image().topic(topic).map_or(1, |topic| topic.partition_count().max(1));
+        let ids_max = settings.ids_max.div_ceil(partitions as usize);
+        let settings = Arc::new(Settings { ids_max, ..Settings::clone(&settings) });
         Self {
             coordinators,
             log,
@@ -55,6 +63,7 @@ impl TransactionHost {
             reports,
             outcomes,
             written: Vec::new(),
+            is_sweeping: false,
         }
     }
 
@@ -118,10 +127,13 @@ impl Host for TransactionHost {
     }
 
     fn expiry_interval(&self) -> Duration {
-        EXPIRY_INTERVAL
+        (self.settings.expiration / 2).clamp(EXPIRY_INTERVAL_MIN, EXPIRY_INTERVAL_MAX)
     }
 
     fn next_tick(&self, transactions: &Transactions) -> Option<Instant> {
+        if self.is_sweeping {
+            return Some(Instant::now());
+        }
         transactions.next_tick().map(|due| self.started_at + due.since_start())
     }
 
@@ -131,7 +143,7 @@ impl Host for TransactionHost {
         }
     }
 
-    /// Applies marker outcomes, runs the queued requests in order, and then the timers.
+    /// Deletes expired ids, applies marker outcomes, runs the queued requests in order, and then the timers.
     fn turn(
         &mut self,
         transactions: &mut Transactions,
@@ -144,6 +156,13 @@ impl Host for TransactionHost {
             self.written.push(outcome);
         }
         let mut output = Output::default();
+        // Each request may bring a new id, which must not be refused while an expired one takes its place.
+        let is_sweep_due = is_expiry_due || self.is_sweeping || !transactions.has_room_for(jobs.len());
+        self.is_sweeping = false;
+        if is_sweep_due && let Ok(now_ms) = self.log.state.clock.certain_ms() {
+            transactions.expire(now_ms, &mut output);
+            self.is_sweeping = transactions.has_expired_ids(now_ms);
+        }
         let mut lacks_ids = false;
         let state = self.log.state.clone();
         let mut fresh = || {
@@ -172,9 +191,6 @@ impl Host for TransactionHost {
         }
         let executed = job::run_all(jobs, &mut turn);
         turn.transactions.tick(&mut turn.context, turn.output);
-        if is_expiry_due {
-            turn.transactions.expire(turn.context.wall_ms, turn.output);
-        }
         self.announce_additions(&output);
         if lacks_ids {
             // Clients that needed one will retry.
@@ -210,6 +226,8 @@ impl Host for TransactionHost {
     }
 
     fn discard_effects(&mut self, _output: Output, _code: ErrorCode) -> bool {
+        // While the log rejects appends, tombstones would also fail the requests that only read.
+        self.is_sweeping = false;
         !self.written.is_empty()
     }
 }

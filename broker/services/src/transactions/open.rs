@@ -12,6 +12,7 @@ use vltava_node::metrics::{MetricValue, Sample};
 use vltava_proto::v1::OverdueTransaction;
 
 use super::{TransactionCoordinators, requests};
+use crate::limits::Usage;
 
 /// The shortest time between two scans.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
@@ -35,6 +36,8 @@ pub struct OpenTransactionStats {
     oldest_ms: Option<i64>,
     /// Some of those that are open for longer than their timeout.
     overdue: Vec<OverdueEntry>,
+    /// The transactional ids of the fullest coordinator.
+    pub ids: Usage,
 }
 
 /// A transaction that ought to have been aborted by now.
@@ -57,13 +60,11 @@ struct StuckTransaction {
 }
 
 fn scan(transactions: &Transactions, now_ms: i64) -> (OpenTransactionStats, Vec<StuckTransaction>) {
-    let mut open = OpenTransactionStats::default();
+    let ids = Usage { used: transactions.id_count(), max: transactions.ids_max() };
+    let mut open = OpenTransactionStats { ids, ..OpenTransactionStats::default() };
     let mut stuck = Vec::new();
-    for (id, record) in transactions.list() {
+    for (id, record) in transactions.list_open() {
         let is_ending = record.state.is_ending();
-        if !is_ending && record.state != TransactionState::Ongoing {
-            continue;
-        }
         open.count += 1;
         open.oldest_ms = open.oldest_ms.into_iter().chain(record.started_ms).min();
         let timeout_ms = i64::try_from(record.timeout.as_millis()).unwrap_or(i64::MAX);
@@ -101,6 +102,9 @@ pub async fn run(coordinators: Arc<TransactionCoordinators>) {
         // Coordinators that are still loading appear in the next round.
         for (open, stuck) in found.await.into_iter().filter_map(|(_, found)| found.ok()) {
             all.count += open.count;
+            if open.ids.used >= all.ids.used {
+                all.ids = open.ids;
+            }
             all.oldest_ms = all.oldest_ms.into_iter().chain(open.oldest_ms).min();
             all.overdue.extend(open.overdue);
             for StuckTransaction { id, producer, since_ms, state, missing } in stuck {
@@ -200,7 +204,8 @@ mod tests {
         // Open for 80 s, more than the timeout of 60 s plus the grace period.
         let overdue =
             vec![OverdueEntry { id: "writes".into(), started_ms: 20_000, timeout: Duration::from_secs(60) }];
-        assert_eq!(open, OpenTransactionStats { count: 3, oldest_ms: Some(20_000), overdue });
+        let ids = Usage { used: 4, max: 10_000_000 };
+        assert_eq!(open, OpenTransactionStats { count: 3, oldest_ms: Some(20_000), overdue, ids });
         let shown =
             OverdueTransaction { transactional_id: "writes".into(), open_ms: 80_000, timeout_ms: 60_000 };
         assert_eq!(open.overdue(100_000), [shown]);

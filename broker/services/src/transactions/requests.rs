@@ -27,6 +27,7 @@ use super::holds::HoldView;
 use super::job::{Announcement, Job};
 use super::{TOPIC, TransactionCoordinators, check_topic, relay};
 use crate::groups::topic::OFFSETS;
+use crate::limits;
 
 /// Timeout for a request to a coordinator on another broker.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -114,11 +115,7 @@ fn explain(state: &BrokerState, id: &TransactionalId, code: ErrorCode) -> Refusa
         ErrorCode::ProducerFenced => format!("a newer producer has the transactional id '{id}'"),
         ErrorCode::ConcurrentTransactions => format!("the last transaction of '{id}' is still being ended"),
         ErrorCode::InvalidTxnState => format!("'{id}' has no open transaction that allows this request"),
-        ErrorCode::PolicyViolation => {
-            format!(
-                "there are too many transactional ids, or too many partitions in the transaction of '{id}'"
-            )
-        }
+        ErrorCode::PolicyViolation => format!("there are too many partitions in the transaction of '{id}'"),
         ErrorCode::InvalidRequest => "a transactional id must have 1 to 32,767 bytes".to_owned(),
         _ => format!("the coordinator of '{id}' can't answer now"),
     };
@@ -144,12 +141,33 @@ pub async fn ask(
         Request::Add(add) => check_partitions(coordinators, caller, id, &add.partitions).await?,
         Request::End(_) => {}
     }
+    let is_init = matches!(request, Request::Init(_));
     let job_id = id.clone();
     let job = Job::deferred(move |turn, reply| {
         let token = turn.waiting.add(reply);
         turn.transactions.handle(&mut turn.context, token, &job_id, request, turn.output);
     });
-    send(coordinators, id, job).await
+    send(coordinators, id, job).await.map_err(|refusal| match refusal.code {
+        ErrorCode::PolicyViolation if is_init => refuse_new_id(state, caller),
+        _ => refusal,
+    })
+}
+
+/// Also logs the refusal, because Kafka's protocol carries only its error code.
+fn refuse_new_id(state: &BrokerState, caller: &Caller) -> Refusal {
+    let remedy = match state.clock.certain_ms() {
+        Ok(_) => limits::TRANSACTIONAL_IDS.remedy.to_owned(),
+        Err(why) => format!("no id expires now, since {why}"),
+    };
+    let message = format!(
+        "a new transactional id is refused, because its coordinator has its share of the {} ids that \
+         transactional.id.max.count allows: {remedy}",
+        state.options.transactions.settings.ids_max
+    );
+    if let Some(left_out) = client_log::admit(caller.host) {
+        tracing::warn!("{message}{left_out}");
+    }
+    Refusal::new(ErrorCode::PolicyViolation, message)
 }
 
 /// As [`ask`] with [`Request::Add`], for a producer that writes only after the response. The partitions' leaders

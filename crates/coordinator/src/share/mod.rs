@@ -158,6 +158,15 @@ impl ShareGroups {
         }
     }
 
+    /// Deletes one group that has neither members nor state, for example because its topics were deleted.
+    fn delete_one_unused(&mut self, output: &mut Output) -> bool {
+        let unused = self.groups.iter().find(|(_, group)| {
+            group.members.is_empty() && group.states.is_empty() && group.dead_letters.is_empty()
+        });
+        let unused = unused.map(|(id, _)| id.clone());
+        unused.is_some_and(|id| self.delete(&id, output).is_ok())
+    }
+
     fn schedule(&mut self, id: &GroupId, due: Option<Time>) {
         let Some(group) = self.groups.get_mut(id) else { return };
         if let Some(before) = std::mem::replace(&mut group.due, due) {
@@ -176,6 +185,10 @@ impl Coordinator {
         self.shares.groups.contains_key(id)
     }
 
+    pub fn share_group_count(&self) -> usize {
+        self.shares.groups.len()
+    }
+
     /// Creates a share group, unless it exists.
     fn ensure_share_group(&mut self, id: &GroupId, output: &mut Output) -> Result<(), Refusal> {
         if self.is_share_group(id) {
@@ -186,7 +199,7 @@ impl Coordinator {
             return Err(Refusal::new(ErrorCode::GroupIdNotFound, message));
         }
         let max = self.settings.share.groups_max;
-        if self.shares.groups.len() >= max {
+        if self.shares.groups.len() >= max && !self.shares.delete_one_unused(output) {
             let message = format!(
                 "the coordinator of group '{id}' has reached its limit of {max} share groups: delete those \
                  that are not needed"
@@ -205,4 +218,26 @@ fn emit(output: &mut Output, group: &GroupId, fact: ShareGroupFact) {
 
 fn no_share_group(id: &GroupId) -> Refusal {
     Refusal::new(ErrorCode::GroupIdNotFound, format!("there is no share group '{id}'"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::settings::Settings;
+
+    #[test]
+    fn at_the_limit_only_a_group_without_members_and_state_makes_room() {
+        let mut settings = Settings::default();
+        settings.share.groups_max = 1;
+        let mut groups = Coordinator::new(Arc::new(settings));
+        let mut output = Output::default();
+        let unused = GroupId::from("unused");
+        let running = GroupId::from("running");
+        groups.ensure_share_group(&unused, &mut output).unwrap();
+        groups.ensure_share_group(&running, &mut output).unwrap();
+        assert!(!groups.is_share_group(&unused));
+        groups.shares.groups[&running].members.insert("member".into(), Member::default());
+        let refusal = groups.ensure_share_group(&unused, &mut output).unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::GroupMaxSizeReached);
+    }
 }

@@ -17,11 +17,19 @@ use crate::output::Token;
 /// The longest transactional id that a record can hold, in bytes.
 const ID_MAX: usize = i16::MAX as usize;
 
+/// The most ids that one sweep deletes, so that its tombstones do not delay the requests of the same turn.
+const EXPIRED_MAX: usize = 2_048;
+
 /// The transactional ids of one partition. Cloning is cheap: unchanged data is shared.
 #[derive(Clone, Debug)]
 pub struct Transactions {
     settings: Arc<Settings>,
     ids: OrdMap<TransactionalId, Arc<Transaction>>,
+    /// The ids without a transaction, by the time of their last change. There may be millions, so no periodic
+    /// work may visit all of them.
+    idle: OrdSet<(i64, TransactionalId)>,
+    /// The ids whose transaction is ongoing or ending.
+    open: OrdSet<TransactionalId>,
     /// Each id's next deadline, earliest first.
     timers: OrdSet<(Time, TransactionalId)>,
     /// Increases with each step, and numbers its marker request.
@@ -31,21 +39,53 @@ pub struct Transactions {
 impl Transactions {
     /// Starts without transactional ids: replay the log's records next.
     pub fn new(settings: Arc<Settings>) -> Self {
-        Self { settings, ids: OrdMap::new(), timers: OrdSet::new(), steps: 0 }
+        Self {
+            settings,
+            ids: OrdMap::new(),
+            idle: OrdSet::new(),
+            open: OrdSet::new(),
+            timers: OrdSet::new(),
+            steps: 0,
+        }
     }
 
     /// Replays a record of the log; `None` deletes a transactional id.
     pub fn replay(&mut self, id: TransactionalId, record: Option<TransactionRecord>) {
-        match record {
-            Some(record) => self.ids.insert(id, Arc::new(Transaction::from_record(record))),
-            None => self.ids.remove(&id),
-        };
+        self.remove(&id);
+        if let Some(record) = record {
+            self.insert(id, Transaction::from_record(record));
+        }
+    }
+
+    fn insert(&mut self, id: TransactionalId, transaction: Transaction) {
+        self.index(id.clone(), transaction.idle_since_ms());
+        self.ids.insert(id, Arc::new(transaction));
+    }
+
+    fn remove(&mut self, id: &TransactionalId) {
+        if let Some(transaction) = self.ids.remove(id) {
+            self.unindex(id, transaction.idle_since_ms());
+        }
+    }
+
+    fn index(&mut self, id: TransactionalId, idle_since_ms: Option<i64>) {
+        match idle_since_ms {
+            Some(since_ms) => _ = self.idle.insert((since_ms, id)),
+            None => _ = self.open.insert(id),
+        }
+    }
+
+    fn unindex(&mut self, id: &TransactionalId, idle_since_ms: Option<i64>) {
+        match idle_since_ms {
+            Some(since_ms) => _ = self.idle.remove(&(since_ms, id.clone())),
+            None => _ = self.open.remove(id),
+        }
     }
 
     /// Starts serving the replayed state. Outstanding markers are requested by the first tick, which is due
     /// at once.
     pub fn begin(&mut self, now: Time, wall_ms: i64) {
-        let ids: Vec<_> = self.ids.keys().cloned().collect();
+        let ids: Vec<_> = self.open.iter().cloned().collect();
         for id in ids {
             if let Some(transaction) = self.ids.get_mut(&id) {
                 Arc::make_mut(transaction).begin(now, wall_ms);
@@ -66,6 +106,7 @@ impl Transactions {
         let transaction = Arc::make_mut(transaction);
         let settings = &*self.settings;
         let mut step = TransactionStep { settings, context, output, is_changed: false };
+        let was_idle_since_ms = transaction.idle_since_ms();
         action(transaction, &mut step);
         let is_changed = step.is_changed;
         let now = step.context.now;
@@ -73,6 +114,11 @@ impl Transactions {
         output.markers.extend(transaction.marker(id, self.steps, now));
         if is_changed {
             output.records.insert(id.clone(), Some(transaction.stored.clone()));
+        }
+        let idle_since_ms = transaction.idle_since_ms();
+        if idle_since_ms != was_idle_since_ms {
+            self.unindex(id, was_idle_since_ms);
+            self.index(id.clone(), idle_since_ms);
         }
         self.schedule(id);
     }
@@ -129,13 +175,13 @@ impl Transactions {
         init: &Init,
         output: &mut Output,
     ) -> Reply {
-        if self.ids.len() >= self.settings.ids_max {
+        if !self.has_room_for(1) {
             return Err(ErrorCode::PolicyViolation);
         }
         let new = Transaction::new(context, init)?;
         let producer = new.stored.producer;
         output.records.insert(id.clone(), Some(new.stored.clone()));
-        self.ids.insert(id.clone(), Arc::new(new));
+        self.insert(id.clone(), new);
         Ok(producer)
     }
 
@@ -180,18 +226,43 @@ impl Transactions {
         }
     }
 
-    /// Deletes transactional ids that have been idle for too long.
+    /// Deletes the oldest of the transactional ids that have been idle for too long. Call it again while
+    /// [`Self::has_expired_ids`].
     pub fn expire(&mut self, wall_ms: i64, output: &mut Output) {
-        let expiration = i64::try_from(self.settings.expiration.as_millis()).unwrap_or(i64::MAX);
-        let is_expired = |transaction: &Transaction| {
-            transaction.is_idle() && transaction.stored.updated_ms.saturating_add(expiration) <= wall_ms
-        };
-        let expired = self.ids.iter().filter(|(_, transaction)| is_expired(transaction));
-        let expired: Vec<_> = expired.map(|(id, _)| id.clone()).collect();
+        let expired: Vec<_> = self.expired(wall_ms).take(EXPIRED_MAX).cloned().collect();
         for id in expired {
-            self.ids.remove(&id);
+            self.remove(&id);
             output.records.insert(id, None);
         }
+    }
+
+    pub fn has_expired_ids(&self, wall_ms: i64) -> bool {
+        self.expired(wall_ms).next().is_some()
+    }
+
+    fn expired(&self, wall_ms: i64) -> impl Iterator<Item = &TransactionalId> {
+        let expiration = i64::try_from(self.settings.expiration.as_millis()).unwrap_or(i64::MAX);
+        let oldest = self.idle.iter();
+        oldest
+            .take_while(move |(since_ms, _)| since_ms.saturating_add(expiration) <= wall_ms)
+            .map(|(_, id)| id)
+    }
+
+    pub fn id_count(&self) -> usize {
+        self.ids.len()
+    }
+
+    pub fn ids_max(&self) -> usize {
+        self.settings.ids_max
+    }
+
+    pub fn has_room_for(&self, new_ids: usize) -> bool {
+        self.ids.len().saturating_add(new_ids) <= self.settings.ids_max
+    }
+
+    /// The ids whose transaction is ongoing or ending.
+    pub fn list_open(&self) -> impl Iterator<Item = (&TransactionalId, &TransactionRecord)> {
+        self.open.iter().filter_map(|id| Some((id, self.describe(id)?)))
     }
 
     pub fn describe(&self, id: &TransactionalId) -> Option<&TransactionRecord> {

@@ -127,7 +127,7 @@ pub struct Settings {
     pub expiration: Duration,
     /// The longest time that a request waits for the previous transaction's markers.
     pub max_wait: Duration,
-    /// How many transactional ids there may be.
+    /// `transactional.id.max.count`. A broker gives each coordinator an equal share of it.
     pub ids_max: usize,
     /// How many partitions a transaction may have. Each added one writes all of them to the log again.
     pub partitions_max: usize,
@@ -139,7 +139,7 @@ impl Default for Settings {
             timeout_max: Duration::from_secs(15 * 60),
             expiration: Duration::from_secs(7 * 24 * 60 * 60),
             max_wait: Duration::from_millis(500),
-            ids_max: 100_000,
+            ids_max: 10_000_000,
             partitions_max: 20_000,
         }
     }

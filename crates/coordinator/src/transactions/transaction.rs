@@ -94,6 +94,11 @@ impl Transaction {
         self.stored.state == TransactionState::Empty || self.stored.state.is_ended()
     }
 
+    /// When it last changed; `None` while a transaction is ongoing or ending.
+    pub fn idle_since_ms(&self) -> Option<i64> {
+        self.is_idle().then_some(self.stored.updated_ms)
+    }
+
     /// Partitions that may not have their marker.
     pub fn missing(&self) -> impl Iterator<Item = &OffsetKey> {
         self.markers.iter().flat_map(PendingMarkers::missing)

@@ -36,6 +36,9 @@ impl fmt::Debug for LoginSecret {
 }
 
 impl AccessImage {
+    /// The limit on ACLs, on users and on quotas, each counted separately.
+    pub const ENTRIES_MAX: usize = 100_000;
+
     /// All ACLs, sorted.
     pub fn acls(&self) -> impl Iterator<Item = &Acl> {
         self.acls.iter()

@@ -134,6 +134,9 @@ impl MirrorsImage {
 }
 
 impl Mirror {
+    /// Keeps a mirror's record near the size of one Raft entry, even with the longest names.
+    pub const DELETED_TOPICS_MAX: usize = 2_000;
+
     pub fn from_record(record: &MirrorRecord) -> Self {
         let deleted_topics: BTreeSet<_> = record.deleted_topics.iter().cloned().collect();
         let deleted_copies = record

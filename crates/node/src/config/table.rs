@@ -324,6 +324,8 @@ const PROPERTIES: &[Property] = &[
         "The maximum `transaction.timeout.ms` that a producer can request. An open transaction blocks read_committed consumers until it completes or is aborted at its timeout."),
     property("transactional.id.expiration.ms", Transactions, millis(1, i32::MAX as i64), Value("604800000"), "\"7d\"",
         "The idle time after which a `transactional.id` expires. A producer that still uses it must initialize again."),
+    property("transactional.id.max.count", Transactions, integer(1, i32::MAX as i64), Value("10000000"), "20000000",
+        "The maximum number of [transactional ids](limits.md#transactional-ids) in the cluster, divided equally among the partitions of `__transaction_state`. A full partition refuses new ids until others expire. The default holds a week at ten new ids per second, and an id takes about 450 bytes of memory. Use the same value on all brokers."),
     property("transaction.state.log.num.partitions", Transactions, integer(1, 10_000), Value("50"), "50",
         "The partition count of `__transaction_state`, whose leaders are the transaction coordinators. It is fixed when the first transactional producer creates the topic. Use the same value on all brokers."),
     property("transaction.state.log.replication.factor", Transactions, integer(1, 32_767), Value("3"), "3",

@@ -10,6 +10,8 @@ pub struct TransactionsConfig {
     pub timeout_max: Duration,
     /// `transactional.id.expiration.ms`.
     pub id_expiration: Duration,
+    /// `transactional.id.max.count`.
+    pub ids_max: usize,
     /// `transaction.state.log.num.partitions`.
     pub topic_partitions: u32,
     /// `transaction.state.log.replication.factor`.
@@ -26,6 +28,7 @@ impl ConfigBuilder {
         TransactionsConfig {
             timeout_max: self.millis("transaction.max.timeout.ms"),
             id_expiration: self.millis("transactional.id.expiration.ms"),
+            ids_max: self.count("transactional.id.max.count"),
             topic_partitions: number("transaction.state.log.num.partitions"),
             topic_replicas: number("transaction.state.log.replication.factor"),
             topic_min_isr: number("transaction.state.log.min.isr"),

@@ -589,3 +589,31 @@ fn requests_beyond_the_limits_are_rejected() {
         assert_eq!(fixture.replies, [(0, Err(code))]);
     }
 }
+
+#[test]
+fn sweeps_are_bounded_and_free_only_expired_ids() {
+    let mut fixture = Fixture::with(Settings { ids_max: 3_001, ..Settings::default() });
+    let first = fixture.ok(init(None));
+    fixture.ok(add(first, &[0]));
+    let create = |fixture: &mut Fixture, number: u32| {
+        let name = TransactionalId::from(format!("sink-{number}"));
+        fixture
+            .run(|transactions, context, output| transactions.handle(context, 0, &name, init(None), output));
+        fixture.replies[0].1.is_ok()
+    };
+    assert!((0..3_000).all(|number| create(&mut fixture, number)));
+    assert!(!create(&mut fixture, 3_000), "no id has expired");
+    fixture.now += fixture.settings.expiration;
+    assert!(create(&mut fixture, 0), "an id that is used again starts a new week");
+    let at = fixture.now.as_millis() as i64;
+    for left in [953, 2] {
+        assert!(fixture.transactions.has_expired_ids(at));
+        fixture.run(|transactions, _, output| transactions.expire(at, output));
+        assert_eq!(fixture.transactions.id_count(), left);
+    }
+    assert!(create(&mut fixture, 3_000));
+    fixture.restart();
+    assert!(!fixture.transactions.has_expired_ids(at));
+    let open: Vec<_> = fixture.transactions.list_open().map(|(name, _)| name.clone()).collect();
+    assert_eq!(open, [id()]);
+}
