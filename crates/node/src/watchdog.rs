@@ -20,6 +20,9 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A worker that runs one task for longer than this is stalled: all other tasks of this worker wait.
 const STALL_THRESHOLD: Duration = Duration::from_millis(50);
 
+/// The shortest time between two warnings. On an overloaded machine, every stall would otherwise add a line.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
 #[derive(Default)]
 struct StallCounters {
     stalls: AtomicU64,
@@ -51,13 +54,22 @@ impl Watchdog {
             let mut states = vec![Worker::default(); workers.num_workers()];
             let mut before = Instant::now();
             let mut interval = CHECK_INTERVAL;
+            let mut warnings = StallWarnings::default();
             while !stopped.load(Ordering::Relaxed) {
                 std::thread::sleep(interval);
                 // If this thread got no processor time, the workers got none, either, and are not to blame.
                 let is_late = before.elapsed() > interval + CHECK_INTERVAL;
                 before = Instant::now();
                 for (index, state) in states.iter_mut().enumerate() {
-                    state.check(progress_mark(&workers, index), before, is_late, &counters);
+                    if let Some(stalled_for) = state.check(progress_mark(&workers, index), before, is_late, &counters)
+                        && let Some(stalls) = warnings.admit(before)
+                    {
+                        tracing::warn!(
+                            stalls,
+                            "a task has blocked a runtime worker for {stalled_for:?}, which delays requests: check \
+                             for CPU starvation or swapping, and otherwise report a bug"
+                        );
+                    }
                 }
                 interval =
                     if states.iter().all(Worker::is_parked) { IDLE_CHECK_INTERVAL } else { CHECK_INTERVAL };
@@ -87,25 +99,45 @@ impl Worker {
         self.mark.0 % 2 == 1
     }
 
-    fn check(&mut self, mark: (u64, Duration), at: Instant, is_late: bool, counters: &StallCounters) {
+    /// Returns how long the worker has been stalled, once for each stall.
+    fn check(
+        &mut self,
+        mark: (u64, Duration),
+        at: Instant,
+        is_late: bool,
+        counters: &StallCounters,
+    ) -> Option<Duration> {
         let is_unchanged = mark == self.mark && self.since.is_some();
         if !is_unchanged || is_late || self.is_parked() {
             *self = Self { mark, since: Some(at), is_counted: false };
-            return;
+            return None;
         }
-        let stalled_for = self.since.map_or(Duration::ZERO, |since| at - since);
-        if stalled_for >= STALL_THRESHOLD {
-            let nanos = u64::try_from(stalled_for.as_nanos()).unwrap_or(u64::MAX);
-            counters.longest_nanos.fetch_max(nanos, Ordering::Relaxed);
-            if !self.is_counted {
-                self.is_counted = true;
-                counters.stalls.fetch_add(1, Ordering::Relaxed);
-                tracing::warn!(
-                    "a task has blocked a runtime worker for {stalled_for:?}, which delays requests: check \
-                     for CPU starvation or swapping, and otherwise report a bug"
-                );
-            }
+        let stalled_for = self.since.map(|since| at - since).filter(|it| *it >= STALL_THRESHOLD)?;
+        let nanos = u64::try_from(stalled_for.as_nanos()).unwrap_or(u64::MAX);
+        counters.longest_nanos.fetch_max(nanos, Ordering::Relaxed);
+        if std::mem::replace(&mut self.is_counted, true) {
+            return None;
         }
+        counters.stalls.fetch_add(1, Ordering::Relaxed);
+        Some(stalled_for)
+    }
+}
+
+#[derive(Default)]
+struct StallWarnings {
+    warned_at: Option<Instant>,
+    unreported: u64,
+}
+
+impl StallWarnings {
+    /// Counts a stall. If a warning is due, returns the number of stalls since the previous one.
+    fn admit(&mut self, at: Instant) -> Option<u64> {
+        self.unreported += 1;
+        if self.warned_at.is_some_and(|warned_at| at - warned_at < WARNING_INTERVAL) {
+            return None;
+        }
+        self.warned_at = Some(at);
+        Some(std::mem::take(&mut self.unreported))
     }
 }
 
@@ -135,6 +167,14 @@ mod tests {
         let page = metrics.render().unwrap();
         let line = page.lines().find_map(|line| line.strip_prefix("vltava_runtime_stalls_total "));
         line.unwrap().parse().unwrap()
+    }
+
+    #[test]
+    fn one_warning_a_minute_counts_all_stalls() {
+        let start = Instant::now();
+        let mut warnings = StallWarnings::default();
+        let admitted = [0, 1, 59, 60].map(|seconds| warnings.admit(start + Duration::from_secs(seconds)));
+        assert_eq!(admitted, [Some(1), None, None, Some(3)]);
     }
 
     #[test]
