@@ -11,6 +11,10 @@ pub const JUMP_MS: i64 = 10_000;
 /// The largest distance from the median at which a clock agrees with it.
 const AGREEMENT_MS: i64 = 60_000;
 
+/// How long a majority must report an earlier time before the time jumps back. A heartbeat that was delayed, for example by a
+/// paused VM, also looks like that, and the jump forward after it would restart retention.
+const STEP_BACK_DELAY_MS: i64 = 5_000;
+
 /// Why retention by time is on hold.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum HoldReason {
@@ -49,12 +53,14 @@ pub struct ClusterTime {
     lead: i64,
     source: TimeSource,
     corrected_ms: Option<i64>,
+    /// The monotonic time since which a majority has reported a much earlier time.
+    step_back_since_ms: Option<i64>,
 }
 
 impl ClusterTime {
     /// `own` is the lead of this machine's wall clock at startup.
     pub fn new(own: i64) -> Self {
-        Self { lead: own, source: TimeSource::Unconfirmed, corrected_ms: None }
+        Self { lead: own, source: TimeSource::Unconfirmed, corrected_ms: None, step_back_since_ms: None }
     }
 
     /// The time when the monotonic clock shows `monotonic_ms`.
@@ -95,6 +101,13 @@ impl ClusterTime {
             }
             return;
         }
+        if self.source == TimeSource::Median && self.lead.saturating_sub(median) > JUMP_MS {
+            let since_ms = *self.step_back_since_ms.get_or_insert(monotonic_ms);
+            if monotonic_ms - since_ms < STEP_BACK_DELAY_MS {
+                return;
+            }
+        }
+        self.step_back_since_ms = None;
         if median.saturating_sub(self.lead) > JUMP_MS {
             self.corrected_ms = Some(monotonic_ms.saturating_add(median));
         }
@@ -205,6 +218,21 @@ mod tests {
         let mut good = ClusterTime::new(RIGHT);
         good.compare(10, RIGHT, &[RIGHT + 5, RIGHT + 5], 3);
         assert_eq!(good.corrected_ms(), None);
+    }
+
+    #[test]
+    fn a_delayed_heartbeat_moves_no_time_but_a_lasting_step_back_does() {
+        let mut time = ClusterTime::new(RIGHT);
+        let earlier = [RIGHT - DAY; 2];
+        time.compare(0, RIGHT, &[RIGHT, RIGHT], 3);
+        time.compare(DAY, RIGHT, &earlier, 3);
+        time.compare(DAY + 500, RIGHT, &[RIGHT, RIGHT], 3);
+        assert_eq!((time.at(0), time.corrected_ms()), (RIGHT, None));
+        let leads = [0, STEP_BACK_DELAY_MS - 1, STEP_BACK_DELAY_MS].map(|after_ms| {
+            time.compare(2 * DAY + after_ms, RIGHT, &earlier, 3);
+            time.at(0)
+        });
+        assert_eq!(leads, [RIGHT, RIGHT, RIGHT - DAY]);
     }
 
     #[test]
