@@ -28,6 +28,8 @@ pub enum Cause {
     Damage,
     /// A later release wrote some of it.
     NewerFormat,
+    /// Its log refused a batch. A rebuild would meet the same batch again.
+    RefusedBatch,
 }
 
 /// The progress of a replica's repair.
@@ -64,8 +66,8 @@ pub enum RepairAction {
     AwaitingLeader,
     /// Damaged, and the partition has no leader: this may be the only complete replica.
     Leaderless,
-    /// Written by a later release: it is neither served nor modified.
-    NewerFormat,
+    /// Intact, but unusable for this process: it is neither served nor modified.
+    KeepOffline,
 }
 
 /// A report to the controller about one replica.
@@ -119,8 +121,8 @@ impl DamageTracker {
         let record = records.get(&partition);
         let is_confirmed = record.is_some_and(|record| record.confirmed_in == Some(image.leader_epoch));
         let recorded = match record.map(|record| record.stage) {
-            Some(RepairStage::Detected { cause: Cause::NewerFormat, .. }) => {
-                return RepairAction::NewerFormat;
+            Some(RepairStage::Detected { cause: Cause::NewerFormat | Cause::RefusedBatch, .. }) => {
+                return RepairAction::KeepOffline;
             }
             Some(RepairStage::Detected { above, cause: Cause::Damage }) => {
                 image.is_damaged(node) && above.is_none_or(|above| image.leader_epoch > above)

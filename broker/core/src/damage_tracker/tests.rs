@@ -85,7 +85,7 @@ fn a_replica_of_a_later_release_is_reported_and_not_modified() {
     let states = [partition(Some(1), 0, 0, false), recorded.clone()];
     assert_eq!(conditions(&damages, &image(&states[..1])), [ReplicaCondition::Damaged]);
     assert!(conditions(&damages, &image(&states)).is_empty());
-    assert_eq!(damages.action(of(), ME, &recorded), RepairAction::NewerFormat);
+    assert_eq!(damages.action(of(), ME, &recorded), RepairAction::KeepOffline);
     assert_eq!(damages.description(of()).as_deref(), Some("version 2"));
 }
 

@@ -1,5 +1,5 @@
 //! The checkpoint of last appends: the time of each log's newest batch, so that an idle log ages across
-//! restarts. Without it, startup counts as the last append.
+//! restarts. Without it, the active segment ages from the start of the broker.
 //!
 //! Knows its file, not how reliable the time is.
 

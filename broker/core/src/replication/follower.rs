@@ -13,6 +13,7 @@ use arc_swap::ArcSwap;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
+use vltava_commitlog::log::SourceSegment;
 use vltava_metadata::Image;
 use vltava_model::batch::{Batch, BatchError};
 use vltava_model::locking::MutexExt;
@@ -433,7 +434,9 @@ async fn receive(
     for reply in message.replies {
         handle_reply(burst, slots, reply).await;
     }
-    for data in message.data.chunk_by(|one, next| one.slot == next.slot) {
+    for data in
+        message.data.chunk_by(|one, next| one.slot == next.slot && one.source_segment == next.source_segment)
+    {
         let Some(followed) = slots.by_slot.get(&data[0].slot) else {
             // Unfollowed while the data was in flight: its bytes still have to be released.
             stream.released.add(length(data));
@@ -488,7 +491,7 @@ fn length(pieces: &[ReplicaData]) -> u64 {
     pieces.iter().map(|piece| piece.batches.len() as u64).sum()
 }
 
-/// Converts one partition's contiguous pieces of a message to a command. The last piece has the newest
+/// Converts contiguous pieces of one partition and source segment to a command. The last piece has the newest
 /// watermarks.
 fn batches(
     stream: &Arc<Stream>,
@@ -501,10 +504,16 @@ fn batches(
         batches.extend(Batch::split(piece.batches.clone(), MAX_MESSAGE_BYTES)?);
     }
     let marks = |of: fn(&ReplicaData) -> u64| Offset::new(pieces.iter().map(of).max().unwrap_or_default());
+    let source = pieces[0].source_segment.map(|it| SourceSegment {
+        base: Offset::new(it.base_offset),
+        created_ms: it.created_ms,
+        last_append_ms: it.last_append_ms,
+    });
     Ok(Command::LeaderData {
         partition: followed.partition,
         epoch: followed.epoch,
         batches,
+        source,
         high_watermark: marks(|piece| piece.high_watermark),
         log_start: marks(|piece| piece.log_start_offset),
         permit,

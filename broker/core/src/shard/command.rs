@@ -5,7 +5,9 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
-use vltava_commitlog::log::{CompactionResult, EpochRule, Log, LogCopy, LogCopyError, LogReader};
+use vltava_commitlog::log::{
+    CompactionResult, EpochRule, Log, LogCopy, LogCopyError, LogReader, SourceSegment,
+};
 use vltava_metadata::{LogCut, PartitionImage};
 use vltava_model::batch::{Batch, EndMarker};
 use vltava_model::configs::{ClusterConfig, TopicConfig};
@@ -234,6 +236,8 @@ pub enum Command {
         epoch: LeaderEpoch,
         /// The batches as the leader stores them.
         batches: Vec<Batch>,
+        /// `None` if the leader has just appended them.
+        source: Option<SourceSegment>,
         high_watermark: Offset,
         log_start: Offset,
         /// Dropped once the data is appended, which lets the leader send more.

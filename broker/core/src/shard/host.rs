@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use vltava_commitlog::durability::EntryBody;
-use vltava_commitlog::log::{Log, LogReader};
+use vltava_commitlog::log::{Log, LogReader, SourceSegment};
 use vltava_model::batch::Batch;
 use vltava_model::{DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, ProducerId, TopicPartition};
 use vltava_partition::{
@@ -97,6 +97,8 @@ const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Payload {
     /// Batches from clients or the leader, in order, with their offsets set.
     pub batches: Vec<Batch>,
+    /// The leader's segment from which the batches are copied.
+    source: Option<SourceSegment>,
     /// The leader's state of the producers, for a log that begins anew.
     producers: Bytes,
     /// The requests that this step completes.
@@ -473,6 +475,7 @@ impl Host {
         turn: &mut Turn<'_>,
         leader_epoch: LeaderEpoch,
         batches: Vec<Batch>,
+        source: Option<SourceSegment>,
         high_watermark: Offset,
         log_start: Offset,
     ) {
@@ -503,7 +506,7 @@ impl Host {
         let data =
             LeaderData { leader_epoch, base_offset, end_offset, batch_epochs, high_watermark, log_start };
         let event = Event::LeaderData(data);
-        self.step(turn, event, Payload { batches, ..Payload::default() });
+        self.step(turn, event, Payload { batches, source, ..Payload::default() });
     }
 
     /// Acts on a message of the leader that has no batches.

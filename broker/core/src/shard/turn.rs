@@ -146,8 +146,13 @@ impl Turn<'_> {
         self.resources.deferred.push(DeferredWork::Damaged(partition, Cause::Damage, reason));
     }
 
+    /// Takes the replica offline because its log has refused a batch, which says nothing about the disk.
+    pub fn stop_later(&mut self, partition: TopicPartition, reason: String) {
+        self.resources.deferred.push(DeferredWork::Damaged(partition, Cause::RefusedBatch, reason));
+    }
+
     /// Defers failing the directory.
-    pub fn fail_later(&mut self, partition: TopicPartition, directory: DirectoryId, reason: String) {
+    fn fail_later(&mut self, partition: TopicPartition, directory: DirectoryId, reason: String) {
         self.resources.deferred.push(DeferredWork::Fail(partition, directory, reason));
     }
 

@@ -469,9 +469,9 @@ impl Worker {
             Command::FollowerGone { partition, slot, wake } => {
                 self.with_host(partition, |host, turn| host.follower_gone(turn, slot, &wake));
             }
-            Command::LeaderData { partition, epoch, batches, high_watermark, log_start, permit } => {
+            Command::LeaderData { partition, epoch, batches, source, high_watermark, log_start, permit } => {
                 self.with_host(partition, |host, turn| {
-                    host.leader_data(turn, epoch, batches, high_watermark, log_start)
+                    host.leader_data(turn, epoch, batches, source, high_watermark, log_start)
                 });
                 drop(permit);
             }

@@ -127,6 +127,10 @@ mod tests {
         let records = records.build_batch();
         assert_eq!(refusal(&[records.clone(), filler(1, 1 << 31), filler(1 << 31, 3 << 30)]), None);
 
+        assert_eq!(refusal(&[filler(OFFSET_MAX.get() - 1, OFFSET_MAX.get())]), None);
+        let most: Vec<_> = (0..BATCHES_MAX as u64).map(|at| filler(at, at + 1)).collect();
+        assert_eq!(refusal(&most), None);
+
         let (producer, epoch) = (ProducerId::new(1), ProducerEpoch::ZERO);
         let stamped =
             records.with_producer(ProducerStamp { id: producer, epoch, base_sequence: Sequence::ZERO });

@@ -3,20 +3,19 @@
 //! Producers' sequence numbers are checked before.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use vltava_model::batch::Batch;
 use vltava_model::{LeaderEpoch, Offset};
 
+use super::append_times::SourceSegment;
 use super::config::millis;
 use super::damage::SegmentError;
 use super::error::{AppendError, LogError};
 use super::log::Log;
-use super::segment::Segment;
+use super::segment::{OFFSETS_MAX, Segment};
 use vltava_storage::{StorageFile, is_full, is_out_of_descriptors};
-
-/// The largest offset within a segment, relative to its base, as in Kafka.
-const RELATIVE_MAX: u64 = i32::MAX as u64;
 
 /// An appended batch that is not durable yet, as the journal needs it.
 #[derive(Clone)]
@@ -74,26 +73,36 @@ impl Log {
     /// # Panics
     /// If there is no batch.
     pub fn append_run(&mut self, batches: &[Batch], now_ms: i64) -> Result<AppendedRun, AppendError> {
+        self.append_from(None, batches, now_ms)
+    }
+
+    /// As [`Self::append_run`]. Batches that are copied from a `source` get its times, and begin a segment where it begins.
+    pub fn append_from(
+        &mut self,
+        source: Option<SourceSegment>,
+        batches: &[Batch],
+        now_ms: i64,
+    ) -> Result<AppendedRun, AppendError> {
         if self.is_failed {
             return Err(LogError::FailedBefore.into());
         }
-        self.check_next(&batches[0], self.log_end(), self.epochs.latest())?;
+        check_next(&batches[0], self.log_end(), self.epochs.latest())?;
         match self.change(Self::finish_emptying) {
             Err(LogError::DiskFull) => return Err(AppendError::DiskFull),
             finished => finished?,
         }
-        let rolled = self.must_roll(&batches[0], now_ms);
+        let rolled = self.must_roll(&batches[0], source, now_ms);
         if rolled {
             self.change(Self::roll)?;
         }
         let segment = self.active();
         let batches = &batches[..self.count_fitting(&segment, batches)];
         let preallocate_bytes = if self.config.preallocate { self.config.segment_bytes } else { 0 };
-        let files =
-            match segment.append(batches, self.append_time(now_ms), &self.truncations, preallocate_bytes) {
-                Ok(files) => files,
-                Err(error) => return Err(self.handle_append_error(&segment, error)),
-            };
+        let time = self.append_time(now_ms, source);
+        let files = match segment.append(batches, time, &self.truncations, preallocate_bytes) {
+            Ok(files) => files,
+            Err(error) => return Err(self.handle_append_error(&segment, error)),
+        };
         let end = batches[batches.len() - 1].header().end_offset();
         assert_eq!(self.log_end(), end, "the log must end with the last appended batch");
         for batch in batches {
@@ -104,28 +113,12 @@ impl Log {
                 let assigned = self.epochs.assign(epoch, header.base_offset);
                 assert!(assigned.is_ok(), "a newer epoch at the log's end is in order");
             }
-            if let Some(ended) = self.producers.apply_batch(batch, now_ms) {
+            if let Some(ended) = self.producers.apply_batch(batch, time.last_append_ms.unwrap_or(now_ms)) {
                 self.end_transaction(ended);
             }
             self.shared.tail().push(header.base_offset, header.end_offset(), batch.bytes().clone());
         }
         Ok(AppendedRun { batches: batches.len(), segment: files, rolled })
-    }
-
-    /// Checks that a batch continues a log that ends at `end` in epoch `latest`.
-    fn check_next(&self, batch: &Batch, end: Offset, latest: Option<LeaderEpoch>) -> Result<(), AppendError> {
-        let header = batch.header();
-        if header.base_offset != end {
-            return Err(AppendError::NotNext { end, found: header.base_offset });
-        }
-        if header.leader_epoch.is_none() || header.leader_epoch < latest {
-            return Err(AppendError::StaleEpoch { latest, found: header.leader_epoch });
-        }
-        let offsets = header.end_offset().since(header.base_offset);
-        if batch.bytes().len() > i32::MAX as usize || offsets > RELATIVE_MAX {
-            return Err(AppendError::TooLarge { bytes: batch.bytes().len(), offsets });
-        }
-        Ok(())
     }
 
     /// How many of the batches fit into the active segment; the first one does. Stops before an invalid one,
@@ -136,8 +129,8 @@ impl Log {
             bytes += batch.bytes().len() as u64;
             let before = before.header();
             bytes <= u64::from(self.config.segment_bytes)
-                && batch.header().last_offset().since(segment.base()) <= RELATIVE_MAX
-                && self.check_next(batch, before.end_offset(), before.leader_epoch).is_ok()
+                && batch.header().end_offset().since(segment.base()) <= OFFSETS_MAX
+                && check_next(batch, before.end_offset(), before.leader_epoch).is_ok()
         };
         1 + batches.iter().zip(&batches[1..]).map(fits).take_while(|fits| *fits).count()
     }
@@ -160,7 +153,7 @@ impl Log {
         LogError::from(error).into()
     }
 
-    fn must_roll(&self, batch: &Batch, now_ms: i64) -> bool {
+    fn must_roll(&self, batch: &Batch, source: Option<SourceSegment>, now_ms: i64) -> bool {
         let segment = self.active();
         let extent = self.active_extent();
         if extent.batches == 0 {
@@ -168,10 +161,25 @@ impl Log {
             return false;
         }
         let bytes = u64::from(extent.bytes) + batch.bytes().len() as u64;
-        bytes > u64::from(self.config.segment_bytes)
-            || batch.header().last_offset().since(segment.base()) > RELATIVE_MAX
-            || now_ms.saturating_sub(extent.created_ms) >= millis(self.config.segment_ms)
+        let is_due = match source {
+            Some(source) => source.base == batch.header().base_offset,
+            None => self.is_active_older_than(self.config.segment_ms, now_ms),
+        };
+        is_due
+            || bytes > u64::from(self.config.segment_bytes)
+            || batch.header().end_offset().since(segment.base()) > OFFSETS_MAX
             || segment.index_bytes() >= self.config.segment_index_bytes as usize
+    }
+
+    /// Whether the active segment got its first batch at least `age` ago.
+    pub fn is_active_older_than(&self, age: Duration, now_ms: i64) -> bool {
+        let extent = self.active_extent();
+        extent.batches > 0 && now_ms.saturating_sub(extent.first_append_ms()) >= millis(age)
+    }
+
+    /// Seals the active segment without an append, so that an idle log can be compacted. Does nothing if it is empty.
+    pub fn seal_active(&mut self) -> Result<(), LogError> {
+        if self.active_extent().batches == 0 { Ok(()) } else { self.change(Self::roll) }
     }
 
     /// Seals the active segment and begins an empty one, whose files the first append creates.
@@ -187,6 +195,19 @@ impl Log {
         // This snapshot is at a segment's base, so it makes no other one obsolete.
         self.write_snapshot(end)
     }
+}
+
+/// Checks that a batch continues a log that ends at `end` in epoch `latest`. Its size needs no check: the fields of a batch's header
+/// cannot express more bytes or offsets than an empty segment holds.
+fn check_next(batch: &Batch, end: Offset, latest: Option<LeaderEpoch>) -> Result<(), AppendError> {
+    let header = batch.header();
+    if header.base_offset != end {
+        return Err(AppendError::NotNext { end, found: header.base_offset });
+    }
+    if header.leader_epoch.is_none() || header.leader_epoch < latest {
+        return Err(AppendError::StaleEpoch { latest, found: header.leader_epoch });
+    }
+    Ok(())
 }
 
 /// Writes the indexes of a sealed segment.

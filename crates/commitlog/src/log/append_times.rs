@@ -1,7 +1,8 @@
 //! When each segment got its last batch, from which retention counts.
 //!
-//! Such a time may be too late, but never too early. So it is unknown where the clock was not confirmed yet, or where a power cut has
-//! taken the time index. The segment does not expire then, until it gets the time of a later segment, or the present.
+//! That time belongs to the records: a copy takes it from its source, and recovery from the time index. It may be too late, but never
+//! too early. So it is unknown where the clock was not confirmed yet, or where a crash has taken it. The segment does not expire then,
+//! until it gets the time of a later segment, or the present.
 
 use std::sync::Arc;
 
@@ -10,18 +11,43 @@ use vltava_model::{LeaderEpoch, Offset};
 use super::append::save_indexes;
 use super::error::LogError;
 use super::log::Log;
+use super::reader::LogReader;
 use super::segment::Segment;
 
+/// The times that an append gives to its segment, in milliseconds since 1970.
 #[derive(Clone, Copy)]
 pub(crate) struct AppendTime {
-    /// In milliseconds since 1970.
-    pub ms: i64,
-    pub is_confirmed: bool,
+    /// Applies only to an empty segment.
+    pub created_ms: i64,
+    /// `None` if it is unknown.
+    pub last_append_ms: Option<i64>,
 }
 
-impl AppendTime {
-    pub(crate) fn confirmed_ms(self) -> Option<i64> {
-        self.is_confirmed.then_some(self.ms)
+/// The segment of another replica from which batches are copied. Times are in milliseconds since 1970.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SourceSegment {
+    pub base: Offset,
+    /// `None` if the copy counts as created when it is made.
+    pub created_ms: Option<i64>,
+    /// `None` while the source does not know it.
+    pub last_append_ms: Option<i64>,
+}
+
+impl LogReader {
+    /// The segment that holds `offset`, and the end up to which its times apply. Never reads the disk, so it returns `None` for
+    /// a sealed segment that was not used since the log was opened.
+    pub fn source_segment(&self, offset: Offset) -> Option<(SourceSegment, Offset)> {
+        let view = self.shared.view.load();
+        let at = view.position_of(offset)?;
+        let base = view.segments[at].base();
+        let extent = view.segments[at].loaded_extent()?;
+        // A copy does not know how far its source was compacted. A mirror's resync infers that risk from the creation time of
+        // the first segment, so segments that compaction has reached, or reaches first, count as created by the copy.
+        let is_sealed = at + 1 < view.segments.len();
+        let may_be_compacted =
+            is_sealed && (at == 0 || base < vltava_threads::lock(&self.shared.compaction).compacted_to());
+        let created_ms = (!may_be_compacted).then_some(extent.created_ms);
+        Some((SourceSegment { base, created_ms, last_append_ms: extent.last_append_ms }, extent.end))
     }
 }
 
@@ -43,25 +69,22 @@ pub(super) fn last_append_to(segments: &[Arc<Segment>]) -> Option<i64> {
 }
 
 impl Log {
-    pub(super) fn append_time(&self, now_ms: i64) -> AppendTime {
-        AppendTime { ms: now_ms, is_confirmed: self.is_clock_confirmed }
-    }
-
-    /// For a log that was just opened at `opened_ms`, by a clock that may be wrong: neither that time nor those of appends count,
-    /// until [`Self::confirm_clock`].
-    pub fn distrust_clock(&mut self, opened_ms: i64) {
-        self.is_clock_confirmed = false;
-        for segment in &self.shared.view.load().segments {
-            if segment.loaded_extent().is_some_and(|extent| extent.last_append_ms == Some(opened_ms)) {
-                segment.set_last_append(None);
-            }
+    pub(super) fn append_time(&self, now_ms: i64, source: Option<SourceSegment>) -> AppendTime {
+        let own_ms = self.is_clock_confirmed.then_some(now_ms);
+        AppendTime {
+            created_ms: source.and_then(|source| source.created_ms).unwrap_or(now_ms),
+            last_append_ms: source.map_or(own_ms, |source| source.last_append_ms),
         }
     }
 
-    /// Tells the log that the clock is right, and gives a time to the segments without one. To be called now and then, since the
-    /// loss of a time index shows only when its segment is used.
-    pub fn confirm_clock(&mut self, now_ms: i64) -> Result<(), LogError> {
-        self.is_clock_confirmed = true;
+    /// Sets whether the owner's clock is known to be right. While it is not, the time of an append stays unknown.
+    pub fn set_clock_confirmed(&mut self, is_confirmed: bool) {
+        self.is_clock_confirmed = is_confirmed;
+    }
+
+    /// Gives a time to the segments without one; `now_ms` is from a confirmed clock. To be called periodically, since the loss of a
+    /// time index shows only when its segment is used.
+    pub fn stamp_unknown_times(&mut self, now_ms: i64) -> Result<(), LogError> {
         let view = self.shared.view.load_full();
         let mut rest = &view.segments[..];
         let is_unknown = |segment: &Arc<Segment>| {
@@ -111,12 +134,21 @@ impl Log {
         Some((extent.end, self.epochs.epoch_of(Offset::new(newest))?))
     }
 
-    /// Restores the time of the newest append, which an earlier process has saved: a log that was just opened
-    /// takes the time of its opening instead. Ignored if the log has changed since.
+    /// Restores the time of the newest append, which an earlier process has saved: the active segment has no time index.
+    /// Ignored if the log has changed since.
     pub fn restore_last_append(&mut self, last: LastAppend) {
         if self.end_of_active() == Some((last.end, last.epoch)) {
             self.active().set_last_append(Some(last.at_ms));
+            self.backdate_producers();
         }
+    }
+
+    /// Recovery and truncation rebuild producers from their batches, at the present time. This gives them back at least the age of
+    /// their segments.
+    pub(super) fn backdate_producers(&mut self) {
+        let view = self.shared.view.load();
+        self.producers
+            .backdate(|offset| view.segments[view.position_of(offset)?].loaded_extent()?.last_append_ms);
     }
 
     /// Corrects the times of appends after the clock was behind: whatever was appended since the log was

@@ -203,7 +203,7 @@ impl LogCopy {
             end: base,
             synced: None,
         });
-        let created = AppendTime { ms: extent.created_ms, is_confirmed: false };
+        let created = AppendTime { created_ms: extent.created_ms, last_append_ms: None };
         let files = copy
             .target
             .append(&batches, created, &TruncationHistory::default(), 0)
@@ -277,9 +277,7 @@ impl LogCopy {
         }
         copy.location.sync_name()?;
         copy.ended.clone_from(&log.ended);
-        if !log.is_clock_confirmed {
-            copy.distrust_clock(now_ms);
-        }
+        copy.is_clock_confirmed = log.is_clock_confirmed;
         if let Some(last) = log.last_append() {
             copy.restore_last_append(last);
         }

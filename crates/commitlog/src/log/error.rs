@@ -17,9 +17,6 @@ pub enum AppendError {
     /// The batch has an older leader epoch than the log, or none.
     #[error("the batch has leader epoch {found:?}, but the log's latest epoch is {latest:?}")]
     StaleEpoch { latest: Option<LeaderEpoch>, found: Option<LeaderEpoch> },
-    /// No segment can hold the batch.
-    #[error("a batch of {bytes} bytes and {offsets} offsets does not fit a segment")]
-    TooLarge { bytes: usize, offsets: u64 },
     /// Nothing has changed: it may be tried again when there is space.
     #[error("the disk is full")]
     DiskFull,

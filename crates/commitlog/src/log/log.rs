@@ -104,7 +104,7 @@ impl Log {
         let has_kept_frames = !kept.is_empty();
         let recovered = recover(&location, &config, input.with_earlier_frames(kept))?;
         let view = LogView { log_start: recovered.state.log_start, segments: recovered.segments };
-        let log = Self {
+        let mut log = Self {
             shared: LogShared::new(location.clone(), view, tail, (recovered.compaction, recovered.aborted)),
             location,
             config,
@@ -128,6 +128,9 @@ impl Log {
             report: recovered.report,
         };
         log.assert_offsets();
+        log.backdate_producers();
+        // A crash during retention leaves some, and so did earlier releases.
+        log.remove_obsolete_snapshots()?;
         Ok(log)
     }
 

@@ -11,6 +11,7 @@
 //! | modules | contents |
 //! |---|---|
 //! | `log`, `append`, `truncate`, `retention` | the writer |
+//! | `append_times` | the age of segments |
 //! | `compaction` | keeps the last record of each key |
 //! | `copy` | copies a log to another disk |
 //! | `reader`, `planned_read`, `tail` | reading |
@@ -64,7 +65,7 @@ mod truncation_history;
 
 pub use aborted::{AbortedBatches, AbortedTransaction};
 pub use append::{AppendedBatch, AppendedRun};
-pub use append_times::LastAppend;
+pub use append_times::{LastAppend, SourceSegment};
 pub use boundary::BoundarySearch;
 pub use compaction::{
     CompactError, CompactionResult, CompactionSettings, CompactionStats, CompactionStep, Compactor,

@@ -349,6 +349,16 @@ impl Producers {
         }
     }
 
+    /// Lets no producer count as active after the time that `appended_by` returns for its last offset.
+    pub(crate) fn backdate(&mut self, appended_by: impl Fn(Offset) -> Option<i64>) {
+        for state in self.by_id.values_mut() {
+            let batch = state.batches.last().map(|batch| batch.last_offset);
+            if let Some(at_ms) = batch.max(state.marker.map(|marker| marker.offset)).and_then(&appended_by) {
+                state.last_append_ms = state.last_append_ms.min(at_ms);
+            }
+        }
+    }
+
     pub fn get(&self, id: ProducerId) -> Option<&ProducerState> {
         self.by_id.get(&id).map(|state| &**state)
     }

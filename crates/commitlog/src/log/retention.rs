@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_model::Offset;
+use vltava_model::seeded::{SeededBug, seeded};
 
 use super::config::{LogConfig, SegmentAge, millis};
 use super::error::LogError;
@@ -149,11 +150,14 @@ impl Log {
         waits.into_iter().take_while(|waited| *waited >= self.config.file_delete_delay).count()
     }
 
-    /// Removes the files of the oldest deleted segments.
+    /// Removes the files of the oldest deleted segments, including their producer snapshots.
     fn remove_pending(&mut self, count: usize) -> Result<(), LogError> {
         self.wait_for_readers();
         for deletion in self.pending_deletions.drain(..count) {
             deletion.segment.remove()?;
+        }
+        if !seeded(SeededBug::KeepsObsoleteSnapshots) {
+            self.remove_obsolete_snapshots()?;
         }
         Ok(self.location.storage.sync_dir(&self.location.dir)?)
     }

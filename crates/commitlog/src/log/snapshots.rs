@@ -60,8 +60,15 @@ impl Log {
         if self.good_snapshot != Some(end) {
             return Ok(());
         }
+        Ok(self.remove_obsolete_snapshots()?)
+    }
+
+    /// Keeps the snapshots at the log start and at the base of a segment, and those from which recovery may begin.
+    pub(super) fn remove_obsolete_snapshots(&mut self) -> io::Result<()> {
         let start = self.log_start();
-        let newest_usable = self.snapshots.iter().rfind(|offset| **offset <= self.recovery_point).copied();
+        // Recovery never reads records below the log start, so a snapshot there supersedes all earlier ones.
+        let usable_to = self.recovery_point.max(start);
+        let newest_usable = self.snapshots.iter().rfind(|offset| **offset <= usable_to).copied();
         let view = self.shared.view.load();
         let is_base =
             |offset: &Offset| view.segments.binary_search_by_key(offset, |segment| segment.base()).is_ok();

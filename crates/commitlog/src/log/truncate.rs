@@ -89,8 +89,7 @@ impl Log {
         self.advances_since_truncation = 0;
         let shared = self.shared.clone();
         let guard = vltava_threads::write(&shared.truncation_lock);
-        let now = self.append_time(now_ms);
-        let end = segment.truncate(batches, &mut self.truncations, epoch, now)?;
+        let end = segment.truncate(batches, &mut self.truncations, epoch)?;
         let kept = view.segments[..=at].to_vec();
         self.publish(LogView { log_start: view.log_start, segments: kept });
         self.shared.tail().truncate_to(end);
@@ -105,6 +104,7 @@ impl Log {
         self.epochs.truncate_to(end);
         self.drop_snapshots_after(end)?;
         self.producers = self.producers_at(end, now_ms)?;
+        self.backdate_producers();
         while self.ended.pop_back_if(|ended| ended.marker >= end).is_some() {}
         assert_eq!(self.log_end(), end, "the log must end where it was truncated");
         self.sync_remainder(end)?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use vltava_model::configs::table::{DEFAULT_REPLICATION_FACTOR, SELF_HEALING_MODE};
 use vltava_model::configs::{HealingConfig, HealingMode, Layer};
+use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Level, NodeId};
 use vltava_proto::v1::{self, BrokerRecord, HealingRecord};
 
@@ -65,7 +66,8 @@ impl Image {
     /// evacuated one does not until it returns, or losses that are months apart would add up to a majority.
     pub fn has_clock_vote(&self, node: NodeId) -> bool {
         let mut absences = self.healing().absences.iter();
-        self.broker(node).is_some() && !absences.any(|it| it.node_id == node.get() && it.is_evacuated)
+        let is_evacuated = absences.any(|it| it.node_id == node.get() && it.is_evacuated);
+        self.broker(node).is_some() && (!is_evacuated || seeded(SeededBug::CountsEvacuatedClocks))
     }
 
     /// The fenced brokers, and the unregistered ones that have replicas of live topics.

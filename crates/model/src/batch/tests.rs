@@ -268,6 +268,20 @@ fn a_position_is_set_outside_the_checksum() {
 }
 
 #[test]
+fn a_batch_may_end_at_the_largest_offset_and_have_the_largest_size() {
+    let at = |base: u64| {
+        let mut bytes = GOLDEN.concat();
+        bytes[..8].copy_from_slice(&base.to_be_bytes());
+        Batch::parse(bytes.into()).map(|batch| batch.header().end_offset())
+    };
+    assert_eq!(at(Offset::MAX.get() - 3), Ok(Offset::MAX));
+    assert!(at(Offset::MAX.get() - 2).is_err());
+    let bytes = Bytes::from(GOLDEN.concat());
+    assert!(Batch::split(bytes.clone(), bytes.len()).is_ok());
+    assert!(matches!(Batch::split(bytes.clone(), bytes.len() - 1), Err(BatchError::TooLarge { .. })));
+}
+
+#[test]
 #[should_panic(expected = "would pass the largest offset")]
 fn a_position_past_the_largest_offset_panics() {
     let batch = Batch::parse(GOLDEN.concat().into()).unwrap();

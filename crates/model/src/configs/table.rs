@@ -240,7 +240,7 @@ keys! {
     MAX_COMPACTION_LAG_MS = cluster_wide_default("max.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms",
         integer(1, i64::MAX), NEVER_MS, "7d",
         "The maximum time that a record waits for compaction, in milliseconds since its append, regardless \
-         of min.cleanable.dirty.ratio. The active segment is sealed by the first append after that time.");
+         of min.cleanable.dirty.ratio. The active segment is sealed after that time, even if the topic is idle.");
     UNCLEAN_LEADER_ELECTION_ENABLE = cluster_wide_default("unclean.leader.election.enable",
         "unclean.leader.election.enable",
         ConfigKind::Boolean, "false", "false",

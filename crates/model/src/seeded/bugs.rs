@@ -159,4 +159,8 @@ bugs! {
     BarsReturnedVolume "machines" Stalls "a volume whose vote an empty mount point took never gets it back"
     ResumesLeadership "machines" LosesData "a restarted or cloned controller leads its old term without an election"
     TrustsRevertedDisk "machines" LosesData "the replicas of a reverted disk stay eligible, and followers truncate to match them"
+    RestartsAgeOnCopy "ageing" Stalls "the records of a copied replica count as appended when they are copied"
+    CountsEvacuatedClocks "ageing" Stalls "evacuated brokers count towards the majority that confirms the time"
+    KeepsObsoleteSnapshots "ageing" Stalls "deleted segments leave their producer snapshots"
+    NeverRollsIdleLog "ageing" Stalls "only an append rolls a segment for max.compaction.lag.ms"
 }

@@ -38,7 +38,7 @@ pub(super) fn encode(mut message: LeaderMessage) -> Vec<Bytes> {
 
 #[cfg(test)]
 mod tests {
-    use vltava_proto::v1::{FollowReply, ReplicaData, Watermark};
+    use vltava_proto::v1::{FollowReply, ReplicaData, SourceSegment, Watermark};
 
     use super::*;
 
@@ -49,6 +49,7 @@ mod tests {
             batches: vec![7; length].into(),
             high_watermark: length as u64,
             log_start_offset: 1,
+            source_segment: Some(SourceSegment { base_offset: 1, created_ms: None, last_append_ms: Some(5) }),
         });
         let message = LeaderMessage {
             replies: vec![FollowReply { slot: 3, ..FollowReply::default() }],

@@ -13,11 +13,12 @@ use bytes::Bytes;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
-use vltava_commitlog::log::{ReadBatches, ReadError};
+use vltava_commitlog::log::{ReadBatches, ReadError, SourceSegment};
+use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::thresholds::Threshold;
 use vltava_model::{Backoff, ErrorCode, Offset};
 use vltava_proto::status;
-use vltava_proto::v1::{FollowReply, LeaderMessage, LogStart, ReplicaData, Watermark, follow_reply};
+use vltava_proto::v1::{self, FollowReply, LeaderMessage, LogStart, ReplicaData, Watermark, follow_reply};
 
 use super::SLOTS_MAX;
 use super::backlog::Backlog;
@@ -229,11 +230,16 @@ impl Sender {
             self.backlog.remove(slot);
             let max = (message_bytes - filled).min(usize::try_from(credit).unwrap_or(usize::MAX));
             let Subscription { next, log_end, .. } = *subscription;
+            // A follower in sync gets batches that were just appended, so its own clock dates them.
+            let is_behind = next < subscription.shared.high_watermark();
+            let (source, source_end) =
+                is_behind.then(|| subscription.reader.source_segment(next)).flatten().unzip();
+            let read = subscription.reader.tail_batches(next, max, source_end.unwrap_or(end).min(end));
             // If the follower's log ends inside a batch, it needs only a part of that batch.
-            let read = subscription.reader.tail_batches(next, max, end).filter(|read| read.first >= log_end);
+            let read = read.filter(|read| read.first >= log_end);
             if let Some(read) = read {
                 filled += read.batches.iter().map(Bytes::len).sum::<usize>();
-                self.add_batches(slot, read.batches, read.end, message);
+                self.add_batches(slot, read.batches, source, read.end, message);
             } else if self.copier.is_reading(slot) {
                 // The next offset is known only once that read is sent.
             } else if let Some(kind) = self.copier.paced_kind(subscription) {
@@ -304,7 +310,11 @@ impl Sender {
     ) {
         let Some(subscription) = self.slots.get(&slot) else { return };
         match read {
-            Ok(read) => self.add_batches(slot, vec![read.bytes], read.end, message),
+            Ok(read) => {
+                // A read stays within one segment, and has loaded its times.
+                let source = subscription.reader.source_segment(read.first).map(|(source, _)| source);
+                self.add_batches(slot, vec![read.bytes], source, read.end, message);
+            }
             Err(ReadError::OutOfRange { .. }) => {
                 // Retention deleted the offset: the follower resubscribes and is told where to start.
                 self.drop_slot(slot, message);
@@ -317,7 +327,14 @@ impl Sender {
     }
 
     /// Puts the batches up to `end` into the message, without copying the pieces.
-    fn add_batches(&mut self, slot: u32, pieces: Vec<Bytes>, end: Offset, message: &mut LeaderMessage) {
+    fn add_batches(
+        &mut self,
+        slot: u32,
+        pieces: Vec<Bytes>,
+        source: Option<SourceSegment>,
+        end: Offset,
+        message: &mut LeaderMessage,
+    ) {
         let Some(subscription) = self.slots.get_mut(&slot) else { return };
         // This leadership check also covers the batches, which were read before it.
         let Some(watermark) = subscription.take_watermark(slot) else {
@@ -332,11 +349,18 @@ impl Sender {
         subscription.last_sent = Instant::now();
         self.pending_watermarks.insert(slot);
         self.idle_polls = 0;
+        let source_segment =
+            source.filter(|_| !seeded(SeededBug::RestartsAgeOnCopy)).map(|it| v1::SourceSegment {
+                base_offset: it.base.get(),
+                created_ms: it.created_ms,
+                last_append_ms: it.last_append_ms,
+            });
         message.data.extend(pieces.into_iter().map(|batches| ReplicaData {
             slot,
             batches,
             high_watermark,
             log_start_offset,
+            source_segment,
         }));
         self.wake.mark(slot);
     }

@@ -149,7 +149,7 @@ impl Host {
 
     /// Appends as many batches as fit into one write, and returns their number.
     fn append(&mut self, turn: &mut Turn<'_>, batches: &[Batch], payload: &mut Payload) -> usize {
-        let result = self.log.append_run(batches, turn.wall_ms);
+        let result = self.log.append_from(payload.source, batches, turn.wall_ms);
         if result.is_err() {
             batches.iter().for_each(|batch| self.record_refusal(turn, batch.header().producer(), true));
         }
@@ -176,9 +176,9 @@ impl Host {
                 turn.suspend_appends_later(self.partition, Shortage::FileDescriptors);
             }
             Err(AppendError::Failed(error)) => self.failed(turn, payload, &error),
-            Err(error) => {
+            Err(error @ (AppendError::NotNext { .. } | AppendError::StaleEpoch { .. })) => {
                 payload.status = StepStatus::Failed;
-                turn.fail_later(self.partition, self.directory, error.to_string());
+                turn.stop_later(self.partition, error.to_string());
             }
         }
         0

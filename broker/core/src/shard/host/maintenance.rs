@@ -2,10 +2,12 @@
 //!
 //! Does not decide when: the shard calls it periodically, and compaction when a segment is ready.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use vltava_commitlog::durability::EntryBody;
-use vltava_commitlog::log::{CompactionResult, DeletedSegment, DeletionReason, LogError, RetentionScope};
+use vltava_commitlog::log::{
+    CompactionResult, DeletedSegment, DeletionReason, Log, LogError, RetentionScope,
+};
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Level, Offset};
 use vltava_partition::Event;
@@ -44,9 +46,28 @@ impl Host {
         }
     }
 
+    /// Lets the log use the cluster's time, which is `now_ms`.
     pub fn confirm_clock(&mut self, turn: &mut Turn<'_>, now_ms: i64) {
-        if let Err(error) = self.log.confirm_clock(now_ms) {
+        self.log.set_clock_confirmed(true);
+        // A replica that was away for days is about to copy later segments, whose times are closer to the truth than the present.
+        let me = turn.state.node_id;
+        let is_in_sync = self.assign.image.isr.contains(&me) || self.assign.standbys.contains(&me);
+        if is_in_sync && let Err(error) = self.log.stamp_unknown_times(now_ms) {
             turn.handle_error_later(self.partition, self.directory, &error);
+        }
+    }
+
+    /// Seals the active segment of a compacted topic after `max.compaction.lag.ms`, even if nothing is appended.
+    pub fn roll_for_compaction(&mut self, turn: &mut Turn<'_>, now_ms: i64) {
+        let config = &self.assign.config;
+        let lag = Duration::from_millis(config.max_compaction_lag_ms);
+        let is_due = config.cleanup.compact && self.log.is_active_older_than(lag, now_ms);
+        if is_due && !self.is_stopped() && !seeded(SeededBug::NeverRollsIdleLog) {
+            self.change_log(turn, None, Log::seal_active, |host, turn, result| {
+                if let Err(error) = result {
+                    turn.handle_error_later(host.partition, host.directory, &error);
+                }
+            });
         }
     }
 

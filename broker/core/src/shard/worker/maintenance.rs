@@ -114,6 +114,11 @@ impl Worker {
             for partition in &partitions {
                 self.with_host(*partition, Host::advance_recovery_point);
             }
+            if let Some(now_ms) = now_ms {
+                for partition in &partitions {
+                    self.with_host(*partition, |host, turn| host.roll_for_compaction(turn, now_ms));
+                }
+            }
             for partition in partitions {
                 self.with_host(partition, |host, turn| {
                     // On a full disk, retention runs at once.

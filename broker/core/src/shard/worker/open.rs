@@ -89,7 +89,7 @@ impl Worker {
         match self.state.damages.action(partition, self.state.node_id, &assign.image) {
             RepairAction::Open => self.open(assign, directory, ScanMode::Needed),
             RepairAction::Recreate => self.recreate(assign, directory),
-            RepairAction::Unrecorded | RepairAction::NewerFormat => self.keep_offline(assign),
+            RepairAction::Unrecorded | RepairAction::KeepOffline => self.keep_offline(assign),
             RepairAction::AwaitingLeader => {
                 self.track_recorded_damage(&assign);
                 self.keep_offline(assign);
@@ -244,8 +244,7 @@ impl Worker {
         (!assign.image.is_damaged(self.state.node_id)).then_some(assign.image.leader_epoch)
     }
 
-    /// Takes a replica offline that is damaged or has data of a later release, and has it reported to the
-    /// controller.
+    /// Takes a replica offline, and has it reported to the controller.
     pub(super) fn take_offline(&mut self, partition: TopicPartition, cause: Cause, what: &str) {
         self.with_host(partition, |host, turn| {
             host.stop(turn);
@@ -303,7 +302,14 @@ impl Worker {
                  leadership goes to another; all other replicas are unaffected. Start the later release on \
                  this node. (A start of either release rebuilds the replica if another one leads.)"
             ),
-            Cause::NewerFormat => {}
+            Cause::RefusedBatch if is_new => tracing::error!(
+                partition = replica.name(),
+                what,
+                "the log refused an invalid batch: this replica is offline and left as it is, and all other \
+                 replicas are unaffected. Restart this broker to rebuild the replica, and report a bug with \
+                 the logs of this broker and of the partition's leader"
+            ),
+            Cause::NewerFormat | Cause::RefusedBatch => {}
         }
     }
 
@@ -393,9 +399,7 @@ fn open_log(state: &BrokerState, request: &OpenRequest) -> Result<OpenedLog, Ope
     let confirmed_ms = state.clock.confirmed_ms();
     let now_ms = confirmed_ms.unwrap_or_else(|| state.clock.now_ms());
     let mut log = directories.open_log(directory, partition, &assign.topic_name, (config, scan), now_ms)?;
-    if confirmed_ms.is_none() {
-        log.distrust_clock(now_ms);
-    }
+    log.set_clock_confirmed(confirmed_ms.is_some());
     let report = log.recovery_report();
     if report.rewritten_bytes > 0 || report.torn_tail.is_some() {
         tracing::info!(partition = assign.shared.name(), rewritten = report.rewritten_bytes, cut = ?report.torn_tail, "recovered the log");

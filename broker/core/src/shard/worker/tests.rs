@@ -179,7 +179,7 @@ impl Follower {
         let current = LeaderEpoch::new(self.epoch);
         let _entered = self.runtime.enter();
         self.worker.with_host(partition(), |host, turn| {
-            host.leader_data(turn, current, vec![batch], start, start);
+            host.leader_data(turn, current, vec![batch], None, start, start);
         });
     }
 
@@ -414,4 +414,19 @@ fn a_partition_whose_name_is_not_durable_is_not_served() {
     assert_eq!(follower.worker.state.directories.failed().len(), 1);
     assert!(follower.worker.hosts.is_empty());
     assert!(matches!(*follower.shared.role(), ReplicaRole::Offline));
+}
+
+#[test]
+fn a_refused_batch_stops_only_its_replica() {
+    let mut follower = Follower::new(1);
+    follower.assign(1);
+    follower.agree();
+    follower.get(0..1, 1);
+    let mut bytes = batch().with_position(Offset::new(1), LeaderEpoch::new(1)).into_bytes().to_vec();
+    // The leader epoch, which the checksum does not cover.
+    bytes[12..16].copy_from_slice(&(-1_i32).to_be_bytes());
+    follower.get_batch(Batch::parse(bytes.into()).unwrap());
+    assert!(matches!(*follower.shared.role(), ReplicaRole::Offline));
+    assert!(follower.worker.state.failed_directories().is_empty());
+    assert_eq!(follower.after_power_cut().log_end(), Offset::new(1));
 }

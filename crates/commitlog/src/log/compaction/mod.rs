@@ -98,7 +98,7 @@ impl LogReader {
                 clean_bytes += u64::from(extent.bytes);
             } else {
                 dirty_bytes += u64::from(extent.bytes);
-                oldest_ms = oldest_ms.or(Some(extent.created_ms));
+                oldest_ms = oldest_ms.or(Some(extent.first_append_ms()));
             }
         }
         Ok(DirtyStats { end, clean_bytes, dirty_bytes, oldest_ms, tombstones_due_ms })
@@ -223,6 +223,7 @@ impl Log {
             // Earlier snapshots refer to the earlier file of aborted transactions.
             self.save_producers(self.log_end())?;
         }
+        self.remove_obsolete_snapshots()?;
         Ok(true)
     }
 

@@ -143,7 +143,7 @@ impl SegmentWriter {
     fn write(&mut self) -> Result<(), SegmentError> {
         if !self.pending.is_empty() {
             // `finish` sets the time of the last append.
-            let created = AppendTime { ms: self.created_ms, is_confirmed: false };
+            let created = AppendTime { created_ms: self.created_ms, last_append_ms: None };
             let files = self.segment.append(&self.pending, created, &self.truncations, 0)?;
             // Keeps the final sync short, so that it delays others less.
             files.write_out(self.pending_bytes as u64);

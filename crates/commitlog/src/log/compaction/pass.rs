@@ -27,7 +27,7 @@ use crate::log::config::{LogConfig, millis};
 use crate::log::damage::SegmentError;
 use crate::log::location::FileKind;
 use crate::log::reader::{LogReader, ReadBatches, ReadError};
-use crate::log::segment::{Extent, Segment};
+use crate::log::segment::{Extent, OFFSETS_MAX, Segment};
 use crate::log::truncation_history::TruncationHistory;
 
 /// The approximate size of a read. Concurrent appends do not wait longer than that for the disk, or for a
@@ -43,9 +43,6 @@ const GROUP_BYTES: u64 = 256 << 20;
 
 /// With time-based retention, the segments that become one may span this fraction of `retention.ms`.
 const RETENTION_DIVISOR: i64 = 4;
-
-/// The largest offset within a segment, relative to its base.
-const RELATIVE_MAX: u64 = i32::MAX as u64;
 
 #[derive(Debug, Clone, Copy)]
 pub struct CompactionSettings {
@@ -410,7 +407,7 @@ impl Compactor {
         Ok(group.sources.len() < GROUP_SEGMENTS
             && group.output.bytes() + bytes <= max
             && group.bytes + bytes <= max.max(GROUP_BYTES)
-            && extent.end.since(group.sources[0].base()) <= RELATIVE_MAX
+            && extent.end.since(group.sources[0].base()) <= OFFSETS_MAX
             && !self.postpones_retention(&group.sources[0].extent()?, &extent)
             && copy_size(&extent) <= (self.free_space)())
     }
@@ -425,7 +422,7 @@ impl Compactor {
         // Expired segments that a slow group retains would otherwise pile up.
         let is_expired =
             self.settings.now_ms.is_some_and(|now_ms| now_ms.saturating_sub(newest_ms) > retention_ms);
-        !is_expired && newest_ms.saturating_sub(first.created_ms) > retention_ms / RETENTION_DIVISOR
+        !is_expired && newest_ms.saturating_sub(first.first_append_ms()) > retention_ms / RETENTION_DIVISOR
     }
 
     fn write_batch(

@@ -21,7 +21,7 @@ use crate::log::error::too_new;
 use crate::log::location::{FileKind, LogLocation};
 use crate::log::producers::Producers;
 use crate::log::scan::{ScanItem, Scanner};
-use crate::log::segment::{Extent, Segment, SegmentFiles};
+use crate::log::segment::{Extent, OFFSETS_MAX, Segment, SegmentFiles};
 use crate::log::state_file::{self, LogState};
 use vltava_storage::StorageFile;
 
@@ -502,9 +502,8 @@ impl RecoveryScan {
     fn fits(&self, batch: &Batch) -> bool {
         let Some(open) = &self.current else { return false };
         let end = open.scanner.position() + batch.bytes().len() as u64;
-        let relative = batch.header().last_offset().since(open.base);
-        open.scanner.position() == 0
-            || (end <= u64::from(self.input.segment_bytes) && relative <= i32::MAX as u64)
+        let offsets = batch.header().end_offset().since(open.base);
+        open.scanner.position() == 0 || (end <= u64::from(self.input.segment_bytes) && offsets <= OFFSETS_MAX)
     }
 
     fn next_segment(&mut self) -> Result<(), RecoveryError> {
@@ -541,11 +540,13 @@ impl RecoveryScan {
             end: self.next,
             max_timestamp,
             created_ms: open.created_ms.unwrap_or(self.input.now_ms),
-            last_append_ms: Some(self.input.now_ms),
+            last_append_ms: None,
         };
         let segment = Segment::recovered(self.location.clone(), open.base, extent, open.files);
         if was_changed {
             segment.remove_indexes()?;
+        } else {
+            segment.recover_last_append()?;
         }
         self.segments.push(Arc::new(segment));
         Ok(())

@@ -34,12 +34,16 @@ pub(crate) use lookup::{CACHED_READ_MAX, Span};
 use super::check::{self, CheckEntry, CheckSeed, ENTRY_BYTES};
 use super::damage::{Damage, SegmentError};
 use super::error::too_new;
-use super::index::{Coverage, SparseIndex, decode_summary};
+use super::index::{Coverage, SparseIndex, TimeSummary, decode_summary};
 use super::index_cache::{CachedIndex, IndexHolder};
 use super::location::{FileKind, LogLocation};
 
 /// How many check entries the first read of a lookup gets.
 const LOOKUP_ENTRIES: u32 = 128;
+
+/// The most offsets that a segment grows to. Earlier releases wrote segments with one more, which compaction can turn into a single
+/// batch that they refuse to copy. Such a batch gets a segment of its own.
+pub(crate) const OFFSETS_MAX: u64 = i32::MAX as u64;
 
 /// The readable part of a segment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,7 +54,7 @@ pub(crate) struct Extent {
     pub end: Offset,
     /// The largest timestamp of any record, -1 if there is none; `None` until it is needed.
     pub max_timestamp: Option<i64>,
-    /// When the first batch was appended; meaningless in an empty segment.
+    /// When the first batch was appended or, for some copies, when it was copied; meaningless in an empty segment.
     pub created_ms: i64,
     /// When the last batch was appended, or later; `None` while that is unknown, see `append_times`.
     pub last_append_ms: Option<i64>,
@@ -59,6 +63,11 @@ pub(crate) struct Extent {
 impl Extent {
     const fn empty(base: Offset) -> Self {
         Self { batches: 0, bytes: 0, end: base, max_timestamp: Some(-1), created_ms: 0, last_append_ms: None }
+    }
+
+    /// When the first batch was appended, or later.
+    pub(crate) fn first_append_ms(&self) -> i64 {
+        self.created_ms.min(self.last_append_ms.unwrap_or(i64::MAX))
     }
 
     const fn coverage(&self) -> Coverage {
@@ -346,14 +355,24 @@ impl Segment {
         if self.expected_end.is_some_and(|expected_end| expected_end != end) {
             return Err(self.damage(FileKind::Log, log_len, end, "the next segment begins elsewhere").into());
         }
-        let coverage = Coverage { batches, bytes };
-        let summary = match self.read_whole(FileKind::TimeIndex) {
-            Ok(times) => decode_summary(self.seed, coverage, &times),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(error.into()),
-        };
+        let summary = self.read_summary(Coverage { batches, bytes })?;
         let (max_timestamp, last_append_ms) = summary.map(|it| (it.max_timestamp, it.last_append_ms)).unzip();
         Ok(Extent { batches, bytes, end, max_timestamp, created_ms, last_append_ms })
+    }
+
+    /// Takes the time of the last append from the time index, if that is intact and covers exactly the recovered batches.
+    pub(crate) fn recover_last_append(&self) -> Result<(), SegmentError> {
+        let summary = self.read_summary(self.extent()?.coverage())?;
+        self.set_last_append(summary.map(|it| it.last_append_ms));
+        Ok(())
+    }
+
+    fn read_summary(&self, coverage: Coverage) -> io::Result<Option<TimeSummary>> {
+        match self.read_whole(FileKind::TimeIndex) {
+            Ok(times) => Ok(decode_summary(self.seed, coverage, &times)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     fn read_whole(&self, kind: FileKind) -> io::Result<Vec<u8>> {

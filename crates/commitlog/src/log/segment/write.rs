@@ -28,7 +28,7 @@ impl Segment {
     pub(crate) fn append(
         &self,
         batches: &[Batch],
-        now: AppendTime,
+        time: AppendTime,
         truncations: &TruncationHistory,
         preallocate_bytes: u32,
     ) -> Result<Arc<SegmentFiles>, SegmentError> {
@@ -36,7 +36,7 @@ impl Segment {
         let files = if self.read_state().is_on_disk {
             self.files()?
         } else {
-            self.begin(now.ms, truncations, preallocate_bytes)?
+            self.begin(time.created_ms, truncations, preallocate_bytes)?
         };
         files.ready()?;
         let mut bytes = extent.bytes;
@@ -68,8 +68,8 @@ impl Segment {
             bytes,
             end,
             max_timestamp,
-            created_ms: if extent.batches == 0 { now.ms } else { extent.created_ms },
-            last_append_ms: now.confirmed_ms(),
+            created_ms: if extent.batches == 0 { time.created_ms } else { extent.created_ms },
+            last_append_ms: time.last_append_ms,
         });
         self.charge_index(state);
         Ok(files)
@@ -77,12 +77,17 @@ impl Segment {
 
     fn begin(
         &self,
-        now_ms: i64,
+        created_ms: i64,
         truncations: &TruncationHistory,
         preallocate_bytes: u32,
     ) -> io::Result<Arc<SegmentFiles>> {
-        let files =
-            SegmentFiles::create(&self.location, self.base, now_ms, truncations, self.names_synced.clone())?;
+        let files = SegmentFiles::create(
+            &self.location,
+            self.base,
+            created_ms,
+            truncations,
+            self.names_synced.clone(),
+        )?;
         if preallocate_bytes > 0 {
             files.log.reserve(preallocate_bytes.into())?;
         }
@@ -114,7 +119,6 @@ impl Segment {
         batches: u32,
         truncations: &mut TruncationHistory,
         epoch: LeaderEpoch,
-        now: AppendTime,
     ) -> Result<Offset, SegmentError> {
         let extent = self.extent()?;
         assert!(batches <= extent.batches, "a truncation never makes a segment longer");
@@ -131,14 +135,8 @@ impl Segment {
         files.log.set_len(u64::from(position))?;
         files.check.set_len(check::entry_position(batches))?;
         files.sync_data()?;
-        let kept = Extent {
-            batches,
-            bytes: position,
-            end,
-            max_timestamp: None,
-            last_append_ms: now.confirmed_ms(),
-            ..extent
-        };
+        // The remaining batches are at least as old as the removed ones, so the time of the last append stays.
+        let kept = Extent { batches, bytes: position, end, ..extent };
         let is_empty = batches == 0;
         let mut state = self.write_state();
         state.extent = Some(Extent { max_timestamp: is_empty.then_some(-1), ..kept });

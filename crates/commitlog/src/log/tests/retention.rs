@@ -90,6 +90,7 @@ fn append_times_corrected_after_a_slow_clock_survive_a_restart() {
     let input =
         RecoveryInput { recovery_point: Some(point), clean: true, now_ms, ..RecoveryInput::default() };
     let mut log = open_with(&storage, config, input);
+    log.stamp_unknown_times(now_ms).unwrap();
     assert!(log.retention(due(now_ms + day_ms), end).unwrap().is_empty());
     log.retention(due(now_ms + day_ms + 1), end).unwrap();
     assert_eq!(log.log_start(), end);
@@ -137,9 +138,9 @@ fn the_newest_segments_are_those_that_retention_by_size_leaves() {
     assert!(log.log_start() > at(0));
 }
 
-const DAY_MS: i64 = 86_400_000;
+pub(super) const DAY_MS: i64 = 86_400_000;
 
-fn open_on_day(storage: &MemoryStorage, recovery_point: Option<Offset>, day: i64) -> Log {
+pub(super) fn open_on_day(storage: &MemoryStorage, recovery_point: Option<Offset>, day: i64) -> Log {
     let config = LogConfig { retention_ms: Some(Duration::from_secs(7 * 86_400)), ..small() };
     let clean = recovery_point.is_some();
     open_with(
@@ -150,16 +151,17 @@ fn open_on_day(storage: &MemoryStorage, recovery_point: Option<Offset>, day: i64
 }
 
 /// The records have timestamps of 1970, as mirrored ones have old ones: only the time of the append keeps them.
-fn append_on_day(log: &mut Log, batches: usize, day: i64) {
+pub(super) fn append_on_day(log: &mut Log, batches: usize, day: i64) {
     for _ in 0..batches {
         log.append(&batch_at(log.log_end().get(), 1, 3), day * DAY_MS).unwrap();
     }
 }
 
 /// The log start after two rounds of a broker's maintenance: the first may only find that a time is unknown.
-fn start_on_day(log: &mut Log, day: i64) -> Offset {
+pub(super) fn start_on_day(log: &mut Log, day: i64) -> Offset {
     for _ in 0..2 {
-        log.confirm_clock(day * DAY_MS).unwrap();
+        log.set_clock_confirmed(true);
+        log.stamp_unknown_times(day * DAY_MS).unwrap();
         log.retention(RetentionScope::SizeAndTime { now_ms: day * DAY_MS }, log.log_end()).unwrap();
     }
     log.log_start()
@@ -171,7 +173,7 @@ fn a_clock_that_was_never_confirmed_leaves_no_append_time() {
     let mut log = open_on_day(&storage, None, 100);
     append_on_day(&mut log, 1, 100);
     let mut log = open_on_day(&storage, Some(log.close_clean().unwrap()), 1);
-    log.distrust_clock(DAY_MS);
+    log.set_clock_confirmed(false);
     assert_eq!(log.last_append(), None);
     append_on_day(&mut log, 40, 1);
     let mut log = open_on_day(&storage, Some(log.close_clean().unwrap()), 101);
@@ -182,7 +184,7 @@ fn a_clock_that_was_never_confirmed_leaves_no_append_time() {
 fn segments_age_from_the_confirmation_of_the_clock_across_restarts() {
     let storage = MemoryStorage::new();
     let mut log = open_on_day(&storage, None, 1);
-    log.distrust_clock(DAY_MS);
+    log.set_clock_confirmed(false);
     append_on_day(&mut log, 40, 1);
     assert_eq!(start_on_day(&mut log, 100), at(0));
     let active = log.active().base();

@@ -24,7 +24,7 @@ impl WideFollower {
         for replica in &wide.replicas {
             let batches = (0..5).map(|offset| batch().with_position(Offset::new(offset), epoch)).collect();
             wide.shard.worker.with_host(replica.partition(), |host, turn| {
-                host.leader_data(turn, epoch, batches, start, start);
+                host.leader_data(turn, epoch, batches, None, start, start);
             });
         }
         while wide.replicas.iter().any(|replica| replica.durable_end() < Offset::new(5)) {

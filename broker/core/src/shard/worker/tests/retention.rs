@@ -55,3 +55,22 @@ fn retention_that_is_requested_during_a_pass_runs_in_the_next_one() {
     alone.maintain();
     assert_eq!(alone.shared.log_start(), Offset::new(1));
 }
+
+#[test]
+fn an_idle_compacted_topic_is_rolled_after_its_maximum_lag() {
+    let segments_after = |is_compacted, max_compaction_lag_ms| {
+        let mut follower = Follower::new(1);
+        follower.config.cleanup.compact = is_compacted;
+        follower.config.max_compaction_lag_ms = max_compaction_lag_ms;
+        follower.worker.state.clock.update(ME, &[], 1);
+        follower.assign(1);
+        follower.agree();
+        follower.get(0..1, 1);
+        follower.maintain();
+        follower.shared.reader().unwrap().segments_from(Offset::ZERO).unwrap().len()
+    };
+    assert_eq!(
+        [segments_after(true, 0), segments_after(true, 3_600_000), segments_after(false, 0)],
+        [2, 1, 1]
+    );
+}
