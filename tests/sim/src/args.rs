@@ -5,11 +5,11 @@ use crate::search::Search;
 
 pub const HELP: &str = "\
 vltava-sim --seed S [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1] [--zones 0|1]
-           [--mirror 0|1] [--pubsub 0|1] [--varied 0|1] [--short 0|1] [--healing 0|1] [--trace]
+           [--mirror 0|1] [--pubsub 0|1] [--varied 0|1] [--short 0|1] [--healing 0|1] [--days N] [--trace]
                                               runs one seed
 vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1]
            [--zones 0|1] [--mirror 0|1] [--pubsub 0|1] [--varied 0|1] [--short 0|1] [--limit S]
-           [--healing 0|1] [--branches 0|1]
+           [--healing 0|1] [--days N] [--branches 0|1]
                                               runs many, each in a process of its own
 
   --seed S      the seed; everything follows from it
@@ -30,6 +30,7 @@ vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers
   --short 0|1   whether one workload runs for a few seconds, instead of all (0)
   --healing 0|1 whether the cluster has to repair itself without an operator, under one workload; by
                 default in every eleventh seed, or 0 with any option from --queues to --varied
+  --days N      age a cluster by N days, with idle time skipped, instead of the run that the options above select
   --trace       print every event
   --seeds N     how many seeds
   --from S      the first of them (1)
@@ -62,6 +63,7 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
         is_varied: None,
         is_healing: None,
         is_short: false,
+        days: None,
         trace: false,
     };
     let mut search =
@@ -118,6 +120,10 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
             }
             "--short" => {
                 plan.is_short = number != 0;
+                search.run_args.extend([arg, value]);
+            }
+            "--days" => {
+                plan.days = Some(number);
                 search.run_args.extend([arg, value]);
             }
             "--branches" => needs_all_branches = Some(number != 0),

@@ -1,6 +1,8 @@
 //! A whole cluster in one process: the real controllers, brokers and clients on simulated time, network and
 //! disk, all of it from one seed. The same seed gives the same run, byte for byte.
 
+mod ageing;
+mod allocator;
 mod args;
 mod clock;
 mod combined;
@@ -36,10 +38,6 @@ use std::process::ExitCode;
 
 use args::Command;
 use vltava_model::seeded;
-
-/// Faster than the system's for processes that live for a second and get all their memory from the kernel.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     if let Err(problem) = seeded::plant(std::env::var(seeded::VARIABLE).ok().as_deref()) {

@@ -68,6 +68,9 @@ const CONTROLLERS: u32 = 3;
 /// The minimum number of brokers; their node ids are 11, 12, 13. Clients bootstrap from these.
 pub const BROKERS: u32 = 3;
 
+/// The name of the machine that creates topics.
+pub const ADMINISTRATOR: &str = "a1";
+
 /// The name of the operator's machine.
 pub const OPERATOR: &str = "o1";
 
@@ -242,6 +245,7 @@ fn groups() -> GroupOptions {
     let mut groups = GroupOptions {
         topic_partitions: INTERNAL_PARTITIONS,
         topic_segment_bytes: INTERNAL_SEGMENT_BYTES,
+        retention_check_interval: settings::get().offset_expiry_interval,
         ..GroupOptions::default()
     };
     groups.settings.initial_delay = INITIAL_DELAY;

@@ -87,6 +87,8 @@ pub struct Plan {
     pub is_healing: Option<bool>,
     /// Whether one workload runs for a few seconds.
     pub is_short: bool,
+    /// How many days the cluster ages, instead of the usual run.
+    pub days: Option<u64>,
     /// Whether every event is printed.
     pub trace: bool,
 }
@@ -100,6 +102,9 @@ pub struct Outcome {
 
 /// Can be called only once in a process.
 pub fn run(mut plan: Plan) -> Outcome {
+    if let Some(days) = plan.days {
+        return crate::ageing::run(plan.seed, days);
+    }
     let is_healing = plan.is_healing.unwrap_or(plan.seed % HEALING_SEED_INTERVAL == HEALING_SEED_REMAINDER);
     let healing = is_healing.then(|| healing::enable(plan.seed, plan.is_short));
     if let Some(healing) = healing {
@@ -265,7 +270,7 @@ fn run_phases(
 ) -> Result<(), String> {
     world.start_all();
     nemesis.start_operator(world);
-    world.run_on("a1", load.administrator());
+    world.run_on(programs::ADMINISTRATOR, load.administrator());
     step_until(
         world,
         nemesis,
@@ -320,12 +325,12 @@ fn run_phases(
     let ended = |_: &World, _: &Nemesis| load.has_ended();
     step_until(world, nemesis, 3 * RECOVERY_TIMEOUT, ended, |_, _| "clients do not end".to_owned())?;
     world.terminate(
-        crate::host::find("a1").expect("the host exists"),
+        crate::host::find(programs::ADMINISTRATOR).expect("the host exists"),
         crate::machine::Termination::Kill,
         None,
     );
     let read_timeout = RECOVERY_TIMEOUT + crate::tiers::read_time();
-    world.run_on("a1", load.final_reader(2 * read_timeout));
+    world.run_on(programs::ADMINISTRATOR, load.final_reader(2 * read_timeout));
     step_until(world, nemesis, 3 * read_timeout, ended, |_, _| "the final read does not end".to_owned())?;
     await_self_healing(world, nemesis)?;
     step_until(

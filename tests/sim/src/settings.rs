@@ -1,6 +1,7 @@
 //! The layout, buffer sizes and thresholds of a run's nodes, drawn from its seed.
 
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use rand::RngExt;
 use vltava_model::thresholds::Threshold;
@@ -39,6 +40,8 @@ pub struct Settings {
     pub index_cache_bytes: usize,
     pub tail_bytes: usize,
     pub journal_file_bytes: u64,
+    /// `offsets.retention.check.interval.ms`.
+    pub offset_expiry_interval: Duration,
 }
 
 /// Files are reopened and indexes are evicted all the time even with these.
@@ -53,6 +56,7 @@ const FIXED: Settings = Settings {
     index_cache_bytes: 2 << 10,
     tail_bytes: 64 << 20,
     journal_file_bytes: 1 << 20,
+    offset_expiry_interval: Duration::from_secs(600),
 };
 
 /// Must be called before the world is created. Zones place their controllers themselves.
@@ -79,6 +83,19 @@ pub fn vary(seed: u64, has_zones: bool, is_short: bool) {
         index_cache_bytes: pick(random, &[0, 2 << 10, 1 << 20]),
         tail_bytes: pick(random, &[4 << 10, 256 << 10, 64 << 20]),
         journal_file_bytes: u64::from(journal_first_bytes) * pick(random, &[1, 2, 4]),
+        ..FIXED
+    });
+}
+
+/// The settings of a run that spans years. Its limits are high, so that they hide no growth.
+pub fn set_for_ageing() {
+    Threshold::JournalFirstSize.set(64 << 10);
+    SETTINGS.get_or_init(|| Settings {
+        shards: 1,
+        open_files: 10_000,
+        journal_file_bytes: 64 << 10,
+        offset_expiry_interval: Duration::from_secs(5),
+        ..FIXED
     });
 }
 

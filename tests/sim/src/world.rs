@@ -31,6 +31,7 @@ pub struct World {
     /// Processes that exited by themselves, other than cleanly after SIGTERM.
     pub exits: Vec<UnexpectedExit>,
     pub invariants: Invariants,
+    pub checks_invariants: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -71,7 +72,7 @@ impl World {
         }
         add("w1".into(), Role::Client, zones::worker_rack(1));
         add("w2".into(), Role::Client, zones::worker_rack(2));
-        add("a1".into(), Role::Client, None);
+        add(programs::ADMINISTRATOR.into(), Role::Client, None);
         add(programs::OPERATOR.into(), Role::Client, None);
         if settings::is_varied() {
             add(programs::END_CHECKER.into(), Role::Client, None);
@@ -80,7 +81,16 @@ impl World {
             add(programs::CLONE.into(), Role::Client, None);
         }
         zones::delay_links(&machines);
-        Self { machines, random, order: Vec::new(), step, sync_latency, exits: Vec::new(), invariants }
+        Self {
+            machines,
+            random,
+            order: Vec::new(),
+            step,
+            sync_latency,
+            exits: Vec::new(),
+            invariants,
+            checks_invariants: true,
+        }
     }
 
     pub fn machine(&mut self, id: HostId) -> &mut Machine {
@@ -170,7 +180,9 @@ impl World {
         for &index in &self.order {
             let machine = &mut self.machines[index];
             let exit = machine.step(until);
-            self.invariants.check(machine)?;
+            if self.checks_invariants {
+                self.invariants.check(machine)?;
+            }
             if let Some(reason) = exit {
                 trace::note("death", &[machine.id.0], format_args!("{}: {reason}", machine.id));
                 if let (programs::CONTROLLED_SHUTDOWN, Role::Broker(node)) = (reason.as_str(), machine.role) {

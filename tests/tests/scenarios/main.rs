@@ -35,6 +35,7 @@
 //! | `point_in_time` | `vltava backup restore --until` |
 //! | `disaster_recovery` | restores from tiered storage that is shared, incomplete, or combined with a backup |
 //! | `compaction` | a topic that keeps the last record of each key |
+//! | `ageing` | retention and compaction over weeks, with replaced disks |
 //! | `clocks` | wall clocks that are wrong by a month; retention by time |
 //! | `configs` | dynamic configs, and the configs that a node reports |
 //! | `disks` | log directories that fail, disks that are full |
@@ -88,6 +89,7 @@ mod acls_from_kafka;
 mod activity;
 mod addresses;
 mod affected_clients;
+mod ageing;
 mod backup_consistency;
 mod backup_omissions;
 mod backups;

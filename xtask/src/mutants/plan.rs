@@ -23,6 +23,8 @@ pub(super) enum Harness {
     ClusterWithCombinations,
     /// The same with self-healing, and with machines that are replaced, remounted, cloned or reverted.
     ClusterWithHealing,
+    /// A cluster that ages by two years.
+    AgeingCluster,
     /// The same with one workload at a time, and with settings that are drawn from the seed.
     ShortClusterRuns,
     /// Log directories that are crashed.
@@ -89,6 +91,7 @@ impl Harness {
                 | Self::ClusterWithZones
                 | Self::ClusterWithCombinations
                 | Self::ClusterWithHealing
+                | Self::AgeingCluster
                 | Self::ShortClusterRuns
         )
     }
@@ -146,6 +149,12 @@ impl Harness {
                 name: "cluster simulation with self-healing",
                 tests: &["search::seeds_without_an_operator_pass"],
                 seeds: Some(("VLTAVA_SIM_SEEDS", 500)),
+                ..Self::Cluster.recipe()
+            },
+            Self::AgeingCluster => Recipe {
+                name: "cluster simulation of two years",
+                tests: &["search::seeds_that_span_two_years_pass"],
+                seeds: Some(("VLTAVA_SIM_SEEDS", 3)),
                 ..Self::Cluster.recipe()
             },
             Self::ShortClusterRuns => Recipe {
@@ -372,6 +381,10 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         | SeededBug::BarsReturnedVolume
         | SeededBug::ResumesLeadership
         | SeededBug::TrustsRevertedDisk => &[Harness::ClusterWithHealing],
+        SeededBug::RestartsAgeOnCopy
+        | SeededBug::CountsEvacuatedClocks
+        | SeededBug::KeepsObsoleteSnapshots
+        | SeededBug::NeverRollsIdleLog => &[Harness::AgeingCluster],
         SeededBug::CompactsLastValues
         | SeededBug::DropsTombstonesAtOnce
         | SeededBug::ForgetsGroups

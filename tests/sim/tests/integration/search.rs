@@ -59,6 +59,19 @@ fn seeds_without_an_operator_pass() {
 
 #[test]
 #[ignore = "slow; see .ci/test-tiers"]
+fn seeds_that_age_the_cluster_pass() {
+    assert_seeds_pass("--days 120");
+}
+
+/// Long enough for most registered brokers to be lost.
+#[test]
+#[ignore = "for `cargo xtask mutants`"]
+fn seeds_that_span_two_years_pass() {
+    assert_seeds_pass("--days 730");
+}
+
+#[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn a_search_that_misses_a_marked_branch_fails() {
     let args = "--seeds 1 --short 1 --seconds 0 --branches 1".split(' ');
     let output = Command::new(env!("CARGO_BIN_EXE_vltava-sim")).args(args).output().unwrap();
