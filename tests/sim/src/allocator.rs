@@ -1,7 +1,7 @@
 //! The global allocator, which counts the live memory of each simulated machine.
 
 use std::alloc::{GlobalAlloc, Layout};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use mimalloc::MiMalloc;
 
@@ -12,6 +12,16 @@ static ALLOCATOR: CountingAllocator = CountingAllocator;
 
 /// By host id.
 static LIVE_BYTES: [AtomicU64; 256] = [const { AtomicU64::new(0) }; 256];
+
+static IS_UNCOUNTED: AtomicBool = AtomicBool::new(false);
+
+/// Counts what `work` allocates for no machine. It must not block.
+pub fn uncounted<T>(work: impl FnOnce() -> T) -> T {
+    IS_UNCOUNTED.store(true, Ordering::Relaxed);
+    let result = work();
+    IS_UNCOUNTED.store(false, Ordering::Relaxed);
+    result
+}
 
 /// The bytes that a machine's processes have allocated, and that nobody has freed.
 pub fn live_bytes(host: HostId) -> u64 {
@@ -38,7 +48,7 @@ unsafe impl GlobalAlloc for CountingAllocator {
         // SAFETY: the size is not zero.
         let block = unsafe { MiMalloc.alloc(with_owner(layout)) };
         if !block.is_null() {
-            let owner = host::current().0 as u8;
+            let owner = if IS_UNCOUNTED.load(Ordering::Relaxed) { 0 } else { host::current().0 as u8 };
             // SAFETY: this is the block's last byte.
             unsafe { block.add(layout.size()).write(owner) };
             count(owner, layout.size() as i64);

@@ -15,6 +15,7 @@ use vltava_storage::{
 };
 use vltava_threads::simulator;
 
+use crate::allocator;
 use crate::clock::Millis;
 use crate::host::{self, HostId};
 use crate::random::{self, Random};
@@ -218,9 +219,14 @@ impl SimDisk {
     }
 
     /// Blocks while changes hang, and rejects calls of a process that has exited.
-    fn check_writable(&self) -> io::Result<()> {
+    /// Makes a change, unless the process has ended. The disk's contents do not count as the process's memory.
+    fn change<T>(&self, change: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         self.wait_while(HangingCalls::Changes);
-        if host::is_dying(self.0.host) { Err(io::Error::other("the process has ended")) } else { Ok(()) }
+        if host::is_dying(self.0.host) {
+            Err(io::Error::other("the process has ended"))
+        } else {
+            allocator::uncounted(change)
+        }
     }
 
     /// Blocks while at least these calls hang. Only threads can block: inline work on a runtime does not.
@@ -236,7 +242,7 @@ impl SimDisk {
 
     fn sync_file(&self, path: &str, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.wait_for_sync();
-        let result = self.check_writable().and_then(|()| sync());
+        let result = self.change(sync);
         self.note("sync", path, 0, &result);
         result
     }
@@ -261,7 +267,7 @@ impl SimDisk {
 
 impl Storage for SimDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn StorageFile>> {
-        let file = self.check_writable().and_then(|()| self.0.memory.create(path));
+        let file = self.change(|| self.0.memory.create(path));
         let path = path.to_string_lossy().into_owned();
         self.note("create", &path, 0, &file);
         Ok(Arc::new(SimFile { disk: self.clone(), file: file?, path }))
@@ -281,30 +287,30 @@ impl Storage for SimDisk {
     }
 
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
-        self.check_writable().and_then(|()| self.0.memory.create_dir_all(dir))
+        self.change(|| self.0.memory.create_dir_all(dir))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        let result = self.check_writable().and_then(|()| self.0.memory.rename(from, to));
+        let result = self.change(|| self.0.memory.rename(from, to));
         self.note("rename", &to.to_string_lossy(), 0, &result);
         result
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        let result = self.check_writable().and_then(|()| self.0.memory.remove(path));
+        let result = self.change(|| self.0.memory.remove(path));
         self.note("remove", &path.to_string_lossy(), 0, &result);
         result
     }
 
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()> {
-        let result = self.check_writable().and_then(|()| self.0.memory.remove_dir_all(dir));
+        let result = self.change(|| self.0.memory.remove_dir_all(dir));
         self.note("remove", &dir.to_string_lossy(), 1, &result);
         result
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.wait_for_sync();
-        let result = self.check_writable().and_then(|()| self.0.memory.sync_dir(dir));
+        let result = self.change(|| self.0.memory.sync_dir(dir));
         self.note("sync", &dir.to_string_lossy(), 1, &result);
         result
     }
@@ -329,7 +335,7 @@ impl StorageFile for SimFile {
     }
 
     fn write_all_at(&self, pos: u64, slices: &[IoSlice<'_>]) -> io::Result<()> {
-        let result = self.disk.check_writable().and_then(|()| self.file.write_all_at(pos, slices));
+        let result = self.disk.change(|| self.file.write_all_at(pos, slices));
         self.disk.note("write", &self.path, pos, &result);
         result
     }
@@ -339,7 +345,7 @@ impl StorageFile for SimFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        let result = self.disk.check_writable().and_then(|()| self.file.set_len(len));
+        let result = self.disk.change(|| self.file.set_len(len));
         self.disk.note("set-len", &self.path, len, &result);
         result
     }
@@ -357,13 +363,13 @@ impl StorageFile for SimFile {
     }
 
     fn allocate_zeroed(&self, len: u64) -> io::Result<()> {
-        let result = self.disk.check_writable().and_then(|()| self.file.allocate_zeroed(len));
+        let result = self.disk.change(|| self.file.allocate_zeroed(len));
         self.disk.note("allocate", &self.path, len, &result);
         result
     }
 
     fn reserve(&self, len: u64) -> io::Result<()> {
-        let result = self.disk.check_writable().and_then(|()| self.file.reserve(len));
+        let result = self.disk.change(|| self.file.reserve(len));
         self.disk.note("reserve", &self.path, len, &result);
         result
     }

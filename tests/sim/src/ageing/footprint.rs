@@ -13,7 +13,7 @@ pub struct Footprint {
     /// Of all running nodes.
     files: u64,
     descriptors: u64,
-    /// Of the nodes that are never restarted: the controllers and one broker. It includes their simulated disks.
+    /// Of the nodes that are never restarted: the controllers and one broker.
     memory_bytes: u64,
 }
 

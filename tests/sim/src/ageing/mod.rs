@@ -193,6 +193,7 @@ impl AgeingRun {
         }
         self.wait_for(|_| if clock::now() < now + MEASUREMENT_DELAY { Err(String::new()) } else { Ok(()) })?;
         let footprint = Footprint::measure(&self.world, &self.brokers);
+        tracing::info!(day = now / DAY, ?footprint, "measured the cluster");
         let month = if is_first_month { &mut self.first_month } else { &mut self.last_month };
         *month = month.max(footprint);
         Ok(())
