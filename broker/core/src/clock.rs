@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Mutex, MutexGuard};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::sync::Notify;
 use vltava_model::NodeId;
@@ -119,6 +119,15 @@ impl Clock {
         certain
     }
 
+    /// The time by which a coordinator that started at `started_ms` may expire state with this `lifetime`. It is `None`
+    /// while the time is uncertain, and for one lifetime after a correction, because what was stored before looks too old.
+    pub fn expiry_ms(&self, started_ms: i64, lifetime: Duration) -> Option<i64> {
+        let now_ms = self.certain_ms().ok()?;
+        let is_recent =
+            |at_ms: i64| at_ms > started_ms && u128::from(now_ms.abs_diff(at_ms)) < lifetime.as_millis();
+        (!self.corrected_ms().is_some_and(is_recent)).then_some(now_ms)
+    }
+
     /// The time for appends; `None` while it is unconfirmed. Unlike [`Self::certain_ms`], also known after the only broker's
     /// clock has jumped.
     pub fn confirmed_ms(&self) -> Option<i64> {
@@ -174,6 +183,23 @@ mod tests {
         assert!(difference.abs() < 5_000, "{difference} ms");
         let clock = Clock::default();
         assert!((clock.now_ms() - wall_ms()).abs() < 1_000);
+    }
+
+    #[test]
+    fn nothing_expires_while_the_time_is_uncertain_or_soon_after_it_was_behind() {
+        let clock = Clock::default();
+        let day = Duration::from_secs(86_400);
+        let started_ms = clock.now_ms();
+        assert_eq!(clock.expiry_ms(started_ms, day), None);
+        let peers = [2, 3]
+            .map(|broker_id| BrokerClock { broker_id, wall_clock_ms: Some(started_ms + 30 * 86_400_000) });
+        clock.update(NodeId::new(1), &peers, 3);
+        assert_eq!(clock.expiry_ms(started_ms, day), None);
+        assert!(clock.expiry_ms(started_ms, Duration::ZERO).is_some());
+        assert!(
+            clock.expiry_ms(clock.now_ms(), day).is_some(),
+            "a later coordinator has stored nothing by the wrong clock"
+        );
     }
 
     #[test]

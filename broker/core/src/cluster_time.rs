@@ -20,7 +20,7 @@ const STEP_BACK_DELAY_MS: i64 = 5_000;
 pub enum HoldReason {
     /// No majority has reported a time since this process started.
     #[error(
-        "no majority of the brokers has reported its time: start the stopped brokers, and decommission those that are gone"
+        "no majority of the brokers has reported its time: start the stopped brokers, and unregister those that are gone"
     )]
     Unconfirmed,
     /// A majority has reported, but none has agreed since this process started.

@@ -79,7 +79,7 @@ fn remedy(broker: &BrokerCondition, snapshot: &ClusterSnapshot) -> String {
     let stopped = snapshot.unavailable();
     let start = stopped.first().map(|first| {
         format!(
-            "start {}, or remove each one that is gone for good: `vltava brokers decommission {first}`",
+            "start {}, or remove each one that is gone for good: `vltava brokers unregister {first} --force`",
             named_nodes("broker", &stopped)
         )
     });

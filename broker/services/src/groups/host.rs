@@ -42,6 +42,8 @@ pub struct GroupHost {
     settings: Arc<Settings>,
     log: StateLog,
     started_at: Instant,
+    /// By the cluster's time, which may have been corrected since.
+    started_ms: i64,
     waiting: PendingGroupReplies,
     /// The member count of all groups of the broker, and this coordinator's share of it.
     all_members: Arc<AtomicUsize>,
@@ -229,6 +231,7 @@ impl GroupHost {
         let last_reported_at = Time::default();
         Self {
             state: log.state.clone(),
+            started_ms: log.state.clock.now_ms(),
             published: log.state.metadata_published(),
             applied_image: log.state.image(),
             misplaced: Misplaced::All,
@@ -326,7 +329,8 @@ impl GroupHost {
             let is_kept = |group: &GroupId, key: &OffsetKey| {
                 is_waited_for(group, key) || deleted_topics::is_dormant(&image, key)
             };
-            if let Ok(now_ms) = self.state.clock.certain_ms() {
+            if let Some(now_ms) = self.state.clock.expiry_ms(self.started_ms, self.settings.offsets_retention)
+            {
                 groups.expire(now_ms, is_kept, out);
             }
             if self.state.check_current(&image).is_ok() {

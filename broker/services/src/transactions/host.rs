@@ -35,6 +35,8 @@ pub struct TransactionHost {
     log: StateLog,
     settings: Arc<Settings>,
     started_at: Instant,
+    /// By the cluster's time, which may have been corrected since.
+    started_ms: i64,
     waiting: PendingReplies<Producer>,
     announcements: BTreeMap<Token, Announcement>,
     reports: mpsc::Sender<MarkerOutcomes>,
@@ -54,6 +56,7 @@ impl TransactionHost {
         let ids_max = settings.ids_max.div_ceil(partitions as usize);
         let settings = Arc::new(Settings { ids_max, ..Settings::clone(&settings) });
         Self {
+            started_ms: log.state.clock.now_ms(),
             coordinators,
             log,
             settings,
@@ -159,7 +162,9 @@ impl Host for TransactionHost {
         // Each request may bring a new id, which must not be refused while an expired one takes its place.
         let is_sweep_due = is_expiry_due || self.is_sweeping || !transactions.has_room_for(jobs.len());
         self.is_sweeping = false;
-        if is_sweep_due && let Ok(now_ms) = self.log.state.clock.certain_ms() {
+        if is_sweep_due
+            && let Some(now_ms) = self.log.state.clock.expiry_ms(self.started_ms, self.settings.expiration)
+        {
             transactions.expire(now_ms, &mut output);
             self.is_sweeping = transactions.has_expired_ids(now_ms);
         }

@@ -38,7 +38,7 @@ fn each_cause_of_an_uncertain_time_has_its_remedy() {
         health.warnings.into_iter().find(|it| it.kind == "clock").unwrap()
     };
     let missing = warning(ClockHold::NoMajority).remedy;
-    assert!(missing.contains("brokers decommission 3") && !missing.contains("set-ntp"), "{missing}");
+    assert!(missing.contains("brokers unregister 3 --force") && !missing.contains("set-ntp"), "{missing}");
     assert!(warning(ClockHold::Disagreement).remedy.contains("set-ntp"));
     let jumped = warning(ClockHold::Jumped);
     assert!(jumped.remedy.contains("restart broker 1") && !jumped.what.contains("behind"), "{jumped:?}");
