@@ -178,6 +178,7 @@ fn start_controller(
             settings: ControllerSettings {
                 records_between_snapshots: 50,
                 entries_kept: 25,
+                feed_bytes: settings::get().feed_bytes,
                 decisions: decide::Settings {
                     file: healing::configs()
                         .into_iter()

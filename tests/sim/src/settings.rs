@@ -42,6 +42,8 @@ pub struct Settings {
     pub journal_file_bytes: u64,
     /// `offsets.retention.check.interval.ms`.
     pub offset_expiry_interval: Duration,
+    /// The recent metadata that each controller keeps in memory for brokers.
+    pub feed_bytes: usize,
 }
 
 /// Files are reopened and indexes are evicted all the time even with these.
@@ -57,6 +59,7 @@ const FIXED: Settings = Settings {
     tail_bytes: 64 << 20,
     journal_file_bytes: 1 << 20,
     offset_expiry_interval: Duration::from_secs(600),
+    feed_bytes: 32 << 20,
 };
 
 /// Must be called before the world is created. Zones place their controllers themselves.
@@ -87,7 +90,8 @@ pub fn vary(seed: u64, has_zones: bool, is_short: bool) {
     });
 }
 
-/// The settings of a run that spans years. Its limits are high, so that they hide no growth.
+/// The settings of a run that spans years. Buffers that fill by design are full within the first month. The limit on open
+/// files is high, so that it hides no growth.
 pub fn set_for_ageing() {
     Threshold::JournalFirstSize.set(64 << 10);
     SETTINGS.get_or_init(|| Settings {
@@ -95,6 +99,7 @@ pub fn set_for_ageing() {
         open_files: 10_000,
         journal_file_bytes: 64 << 10,
         offset_expiry_interval: Duration::from_secs(5),
+        feed_bytes: 16 << 10,
         ..FIXED
     });
 }

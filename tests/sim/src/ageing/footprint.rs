@@ -13,8 +13,10 @@ pub struct Footprint {
     /// Of all running nodes.
     files: u64,
     descriptors: u64,
-    /// Of the nodes that are never restarted: the controllers and one broker.
-    memory_bytes: u64,
+    /// Of the broker that is never restarted.
+    broker_bytes: u64,
+    /// Of the largest controller. Each one grows once, when it first becomes active.
+    controller_bytes: u64,
 }
 
 impl Footprint {
@@ -23,8 +25,11 @@ impl Footprint {
         for machine in world.machines.iter().filter(|it| it.is_controller() || brokers.contains(&it.id)) {
             footprint.files += disks::paths(machine.disk.contents()).len() as u64;
             footprint.descriptors += machine.disk.contents().open_files() as u64;
-            if machine.is_controller() || machine.role == VETERAN {
-                footprint.memory_bytes += allocator::live_bytes(machine.id);
+            let bytes = allocator::live_bytes(machine.id);
+            if machine.is_controller() {
+                footprint.controller_bytes = footprint.controller_bytes.max(bytes);
+            } else if machine.role == VETERAN {
+                footprint.broker_bytes = bytes;
             }
         }
         footprint
@@ -34,7 +39,8 @@ impl Footprint {
         Self {
             files: self.files.max(other.files),
             descriptors: self.descriptors.max(other.descriptors),
-            memory_bytes: self.memory_bytes.max(other.memory_bytes),
+            broker_bytes: self.broker_bytes.max(other.broker_bytes),
+            controller_bytes: self.controller_bytes.max(other.controller_bytes),
         }
     }
 
@@ -42,7 +48,8 @@ impl Footprint {
         let is_level = |now: u64, before: u64| now * 100 <= before * (100 + GROWTH_MAX_PERCENT);
         if is_level(self.files, baseline.files)
             && is_level(self.descriptors, baseline.descriptors)
-            && is_level(self.memory_bytes, baseline.memory_bytes)
+            && is_level(self.broker_bytes, baseline.broker_bytes)
+            && is_level(self.controller_bytes, baseline.controller_bytes)
         {
             return Ok(());
         }
