@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
-use vltava_commitlog::directory::LogDirectory;
+use vltava_commitlog::directory::{DirectoryError, LogDirectory};
 use vltava_commitlog::durability::{Journal, JournalMetricsSnapshot, StoredFrames};
 use vltava_commitlog::log::{IndexCache, LastAppend, TailBudget};
 use vltava_model::{BrokerEpoch, ClusterId, DirectoryId, TopicPartition};
@@ -104,10 +104,17 @@ impl Directories {
         epochs.all(|epoch| epoch == Some(first)).then_some(first)
     }
 
-    /// Durably binds all directories to the cluster.
+    /// Durably binds all directories to the cluster. One that cannot be written goes offline, and is bound at the next start.
     pub fn bind(&self, cluster: ClusterId) -> Result<(), String> {
-        for directory in self.all.values() {
-            lock(&directory.handle).bind(cluster).map_err(|error| error.to_string())?;
+        for id in self.working() {
+            let bound = lock(&self.get(id).handle).bind(cluster);
+            match bound {
+                Err(error @ DirectoryError::Io { .. }) => {
+                    tracing::error!(%error, "a write failed: its log directory goes offline. Check the disk");
+                    self.fail(id, &error.to_string());
+                }
+                bound => bound.map_err(|error| error.to_string())?,
+            }
         }
         Ok(())
     }

@@ -32,7 +32,11 @@ fn open_all(storage: &MemoryStorage, paths: &[PathBuf]) -> Directories {
 }
 
 fn try_open_all(storage: &MemoryStorage, paths: &[PathBuf]) -> Result<Directories, OpenError> {
-    let input = OpenInput {
+    Directories::open(&open_input(storage, paths))
+}
+
+fn open_input<'a>(storage: &MemoryStorage, paths: &'a [PathBuf]) -> OpenInput<'a> {
+    OpenInput {
         files: FilePool::new(Arc::new(storage.clone()), 100, std::thread::sleep),
         paths,
         unmounted: &[],
@@ -42,8 +46,22 @@ fn try_open_all(storage: &MemoryStorage, paths: &[PathBuf]) -> Result<Directorie
         min_free_bytes: 0,
         tail_bytes: 64 << 20,
         index_cache_bytes: 1 << 20,
-    };
-    Directories::open(&input)
+    }
+}
+
+#[test]
+fn a_disk_that_fails_when_the_broker_joins_its_cluster_goes_offline_alone() {
+    use vltava_storage::{Fault, FaultPoint};
+
+    let storage = MemoryStorage::new();
+    let paths = [PathBuf::from(DIR), PathBuf::from("/two")];
+    let directories =
+        Directories::open(&OpenInput { cluster: None, ..open_input(&storage, &paths) }).unwrap();
+    let error = std::io::ErrorKind::Other;
+    storage.inject(Fault { at: FaultPoint::Name, path: "/two".into(), after: 0, times: u64::MAX, error });
+    directories.bind(ClusterId::new(5)).unwrap();
+    assert_eq!((directories.working().len(), directories.failed().len()), (1, 1));
+    assert!(directories.bind(ClusterId::new(6)).unwrap_err().contains("belongs to cluster"));
 }
 
 #[test]
