@@ -163,7 +163,7 @@ impl Log {
         let bytes = u64::from(extent.bytes) + batch.bytes().len() as u64;
         let is_due = match source {
             Some(source) => source.base == batch.header().base_offset,
-            None => self.is_active_older_than(self.config.segment_ms, now_ms),
+            None => now_ms.saturating_sub(extent.created_ms) >= millis(self.config.segment_ms),
         };
         is_due
             || bytes > u64::from(self.config.segment_bytes)

@@ -381,8 +381,9 @@ impl Log {
                 log.has_kept_frames = false;
             }
             if log.lacks_snapshot(end) && log.is_snapshot_worthwhile(end) {
-                log.save_producers(end)?;
+                log.write_snapshot(end)?;
             }
+            log.remove_obsolete_snapshots()?;
             log.forget_truncations()
         })
     }

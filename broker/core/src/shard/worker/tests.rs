@@ -422,11 +422,17 @@ fn a_refused_batch_stops_only_its_replica() {
     follower.assign(1);
     follower.agree();
     follower.get(0..1, 1);
-    let mut bytes = batch().with_position(Offset::new(1), LeaderEpoch::new(1)).into_bytes().to_vec();
+    let epoch = LeaderEpoch::new(1);
+    let at = |offset| batch().with_position(Offset::new(offset), epoch);
+    let mut bytes = at(2).into_bytes().to_vec();
     // The leader epoch, which the checksum does not cover.
     bytes[12..16].copy_from_slice(&(-1_i32).to_be_bytes());
-    follower.get_batch(Batch::parse(bytes.into()).unwrap());
+    let batches = vec![at(1), Batch::parse(bytes.into()).unwrap()];
+    let _entered = follower.runtime.enter();
+    follower.worker.with_host(partition(), |host, turn| {
+        host.leader_data(turn, epoch, batches, None, Offset::ZERO, Offset::ZERO);
+    });
     assert!(matches!(*follower.shared.role(), ReplicaRole::Offline));
     assert!(follower.worker.state.failed_directories().is_empty());
-    assert_eq!(follower.after_power_cut().log_end(), Offset::new(1));
+    assert_eq!(follower.after_power_cut().log_end(), Offset::new(2));
 }

@@ -776,6 +776,7 @@ fn an_idle_log_is_compacted_to_its_end_and_continues_after_a_crash() {
     for mode in CrashMode::ALL {
         let storage = MemoryStorage::new();
         let mut log = open(&storage, RecoveryInput::default());
+        storage.sync_dir(Path::new("/")).unwrap();
         append(&mut log, 1, &[("user", Some("secret")), ("user", None)]);
         assert_eq!(
             [4, 5].map(|age_ms| log.is_active_older_than(Duration::from_millis(age_ms), 9)),
@@ -806,4 +807,19 @@ fn a_copy_of_a_compacted_segment_counts_as_created_by_the_copy() {
     assert_eq!([created(&log, 0), created(&log, 1)], [None, Some(5)]);
     compact(&mut log, settings(0));
     assert_eq!([created(&log, 0), created(&log, 1)], [None, None]);
+}
+
+#[test]
+fn merged_segments_lose_their_snapshots_without_another_append() {
+    let storage = MemoryStorage::new();
+    let mut log = open(&storage, RecoveryInput::default());
+    for _ in 0..5 {
+        append(&mut log, 1, &[("a", Some("1"))]);
+        log.seal_active().unwrap();
+    }
+    compact(&mut log, settings(0));
+    log.advance_recovery_point(log.log_end()).unwrap();
+    let mut names = storage.list(Path::new("/logs/topic-0")).unwrap();
+    names.retain(|name| name.ends_with(".snapshot"));
+    assert_eq!(names, ["00000000000000000005.snapshot"]);
 }

@@ -70,6 +70,7 @@ fn a_copy_of_a_copy_has_the_age_of_the_original() {
     }
     assert_eq!(ages(&log), AGES);
     assert_eq!(producer_day(&log), 100);
+    log.set_clock_confirmed(true);
     append_on_day(&mut log, 1, 127);
     assert_eq!(ages(&log)[3], (10, Some(127)), "segment.ms counts from the first append to the original");
     assert_eq!([107, 108, 118, 128, 129].map(|day| start_on_day(&mut log, day).get()), [0, 1, 4, 4, 10]);
