@@ -8,6 +8,9 @@ use crate::world::World;
 /// How much the last month's footprint may exceed that of the first.
 const GROWTH_MAX_PERCENT: u64 = 20;
 
+/// A broker keeps its channels and its replication task for a peer that is lost, and adds others for the replacement.
+const PEER_BYTES_MAX: u64 = 48 << 10;
+
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Footprint {
     /// Of all running nodes.
@@ -44,11 +47,11 @@ impl Footprint {
         }
     }
 
-    pub fn check_growth(&self, baseline: &Self) -> Result<(), String> {
+    pub fn check_growth(&self, baseline: &Self, lost_brokers: usize) -> Result<(), String> {
         let is_level = |now: u64, before: u64| now * 100 <= before * (100 + GROWTH_MAX_PERCENT);
         if is_level(self.files, baseline.files)
             && is_level(self.descriptors, baseline.descriptors)
-            && is_level(self.broker_bytes, baseline.broker_bytes)
+            && is_level(self.broker_bytes, baseline.broker_bytes + lost_brokers as u64 * PEER_BYTES_MAX)
             && is_level(self.controller_bytes, baseline.controller_bytes)
         {
             return Ok(());

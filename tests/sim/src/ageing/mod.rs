@@ -109,7 +109,9 @@ pub fn run(seed: u64, days: u64) -> Outcome {
         first_month: Footprint::default(),
         last_month: Footprint::default(),
     };
-    let result = run.age(days * DAY).and_then(|()| run.last_month.check_growth(&run.first_month));
+    let result = run
+        .age(days * DAY)
+        .and_then(|()| run.last_month.check_growth(&run.first_month, run.world.gone().len()));
     let problem =
         result.err().map(|problem| format!("day {}: {problem}\n{}", clock::now() / DAY, run.world.summary()));
     let summary = format!(
