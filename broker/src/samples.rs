@@ -7,7 +7,7 @@ use vltava_broker_core::shard::Shards;
 use vltava_broker_core::shard::handle::ShardHandle;
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::services::Services;
-use vltava_broker_services::{limits, mirror, mirror_control, queues, schedules, tiering};
+use vltava_broker_services::{limit_usage, limits, mirror, mirror_control, queues, schedules, tiering};
 use vltava_commitlog::durability::JournalMetricsSnapshot;
 use vltava_node::metrics::{MetricValue, Sample};
 use vltava_storage::FilePoolMetrics;
@@ -71,7 +71,7 @@ pub fn all(services: &Services, shards: &Shards) -> Vec<Sample> {
     samples.extend(services.schema_registry.status.samples(state));
     samples.extend(tiering::status::samples(state));
     samples.extend(services.transactions.open.load().samples(state.clock.now_ms()));
-    samples.extend(limits::samples(&limits::usage(services)));
+    samples.extend(limits::samples(&limit_usage::collect(services)));
     samples.extend(file_samples(&state.directories.file_metrics()));
     samples.extend(connections::samples(&state.connection_limits));
     samples.extend(journal_samples(state));

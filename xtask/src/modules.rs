@@ -56,13 +56,13 @@ const LAYERS: &[&[&str]] = &[
     &["connectivity", "replication", "quorum"],
     &["directory_mover", "disk_reports", "requests", "scrubber"],
     &["supervisor"],
-    &["coordinators", "idempotent_append", "mirror"],
+    &["coordinators", "idempotent_append", "limits", "mirror"],
     &["groups"],
     &["queues", "schedules", "schema_registry", "tiering", "transactions"],
     &["backup", "compaction"],
     &["mirror_control"],
     &["services"],
-    &["partition_growth"],
+    &["limit_usage", "partition_growth"],
 ];
 
 pub fn check(root: &Path) -> Vec<String> {

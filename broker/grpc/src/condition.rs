@@ -10,7 +10,7 @@ use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
 use vltava_broker_core::cluster_time::HoldReason;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, disks, may};
 use vltava_broker_core::state::BrokerState;
-use vltava_broker_services::limits;
+use vltava_broker_services::limit_usage;
 use vltava_broker_services::mirror_control::local_status;
 use vltava_broker_services::queues::dead_letters::rounds;
 use vltava_broker_services::queues::status;
@@ -198,7 +198,7 @@ fn describe_local(services: &Services) -> BrokerCondition {
         clock_error_ms: state.clock.error_ms(),
         retention_hold: hold.map(|hold| hold.to_string()),
         clock_hold: hold.map_or(v1::ClockHold::Unspecified, clock_hold).into(),
-        limits: limits::usage(services),
+        limits: limit_usage::collect(services),
         certificates: (state.options.certificates)().into_iter().map(certificate_expiry).collect(),
         filling_directories: disks::filling(state).into_iter().map(filling_directory).collect(),
         abandoned_groups: services.groups.lags.load().abandoned(now_ms, state.image().mirrors()),

@@ -9,7 +9,7 @@
 //! | [`queues`] | the partitions that this broker leads, as share groups read them |
 //! | [`transactions`] | the transactions that this broker coordinates, and their end markers |
 //! | [`services`] | the state and the coordinators, for both protocols |
-//! | [`limits`] | the usage of the limits that a cluster's history can fill |
+//! | [`limits`], [`limit_usage`] | the limits that a cluster's history can fill, and how full they are |
 //! | [`partition_growth`] | adds partitions unless unfinished records depend on where their keys are |
 //! | [`compaction`] | log compaction |
 //! | `backup` | exports for backups, and imports for restores |
@@ -24,6 +24,7 @@ pub mod compaction;
 pub mod coordinators;
 pub mod groups;
 pub mod idempotent_append;
+pub mod limit_usage;
 pub mod limits;
 pub mod mirror;
 pub mod mirror_control;
