@@ -487,7 +487,8 @@ fn a_reverted_voter_waits_for_the_others_and_then_gets_a_new_vote() {
     let mut cluster = three("");
     let original = voter_directory(&cluster, 1);
     let old = snapshot(&cluster, 1);
-    create(&cluster, TOPIC, 1, 3, &["min.insync.replicas=2"]);
+    // The snapshot has the current broker epoch, so a replica on node 1 could lead, and would halt the others.
+    cluster.cli(&["topics", "create", TOPIC, "--replica-assignment", "2:3"]).ok();
     let records = produce(&cluster, TOPIC, "a");
     let api = Api::new(cluster.node(1).grpc);
     let admin =

@@ -266,6 +266,11 @@ impl Host {
     fn apply_assignment(&mut self, turn: &mut Turn<'_>) {
         let assignment = assignment(&self.assign);
         let role = self.machine.role();
+        if self.machine.leader_epoch().is_some_and(|epoch| epoch != assignment.state.leader_epoch) {
+            // This is the last moment at which a match in the old epoch counts. The replica may stop before it matches
+            // in the new one, as in a controlled shutdown, and would then not defend its records after the restart.
+            self.record_watermark(turn);
+        }
         self.step(turn, Event::Assigned(assignment), Payload::default());
         if self.is_leader() && self.machine.role() != role {
             self.resume_at_tier_end(turn);

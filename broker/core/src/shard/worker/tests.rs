@@ -13,6 +13,7 @@ mod retention;
 mod standby;
 mod swaps;
 mod transactions;
+mod watermarks;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;

@@ -66,6 +66,11 @@ fn an_idle_compacted_topic_is_rolled_after_its_maximum_lag() {
         follower.assign(1);
         follower.agree();
         follower.get(0..1, 1);
+        // Maintenance compares the clock with the wall clock again, which can set it back by a millisecond.
+        let appended_ms = follower.worker.state.clock.now_ms();
+        while follower.worker.state.clock.now_ms() <= appended_ms + 2 {
+            std::thread::yield_now();
+        }
         follower.maintain();
         follower.shared.reader().unwrap().segments_from(Offset::ZERO).unwrap().len()
     };
