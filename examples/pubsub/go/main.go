@@ -77,6 +77,7 @@ func subscribe(broker pb.PubSubClient, join *pb.Join) error {
 
 func main() {
 	connection, err := grpc.NewClient(os.Args[1], grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(128<<20)), // One record can exceed the default of 4 MiB.
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 2 * time.Second}))
 	if err != nil {
 		log.Fatal(err)

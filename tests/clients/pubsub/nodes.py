@@ -61,7 +61,8 @@ class Nodes:
     def start_balancer(self, *, closes_connections: bool) -> str:
         """Starts HAProxy with the manual's config, and returns its address."""
         address = self.control("address", "BALANCER", "1")
-        config = shown("operating/networking.md", "httpchk").replace("bind :7092", f"bind {address}")
+        config = shown("operating/load-balancers.md", "httpchk").replace("bind :7092", f"bind {address}")
+        config = config.replace("    default-server check-ssl ca-file /etc/vltava/ca.pem\n", "")
         for node in NODES:
             http_port = self.control("address", "HTTP", node).split(":")[1]
             server = f"{self.control('address', 'GRPC', node)} port {http_port}"

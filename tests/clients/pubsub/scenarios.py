@@ -14,6 +14,8 @@ from traffic import Traffic, lines_of
 BUILT = TARGET / "pubsub"
 CLIENTS: dict[str, list[str | Path]] = {
     "python": [sys.executable, BUILT / "python/pubsub.py"],
+    "asyncio": [sys.executable, BUILT / "python/pubsub_asyncio.py"],
+    "java": ["java", "-Xmx128m", "-cp", f"{BUILT}/java/target/classes:{BUILT}/java/target/dependency/*", "PubSub"],
     "go": [BUILT / "go/pubsub"],
     "node": ["node", BUILT / "node/pubsub.mjs"],
 }
