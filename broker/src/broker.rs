@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use vltava_access::ListenerAccess;
-use vltava_broker_core::admission::AdmissionPhase;
 use vltava_broker_core::connectivity::{isolation, suspects};
 use vltava_broker_core::controller_client::producer_ids;
 use vltava_broker_core::directories::{Directories, OpenError, OpenInput};
@@ -25,14 +24,12 @@ use vltava_broker_core::shard::worker::Worker;
 use vltava_broker_core::shard::{MAINTENANCE_INTERVAL, Shards};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_core::{configs, directory_mover, disk_reports, scrubber};
-use vltava_broker_grpc::listener;
-use vltava_broker_grpc::log::LogService;
+use vltava_broker_grpc::listener::GrpcListeners;
 use vltava_broker_services::groups::{GroupCoordinators, consumed};
 use vltava_broker_services::schema_registry::SchemaRegistry;
 use vltava_broker_services::services::Services;
 use vltava_node::metrics::Sample;
-use vltava_proto::v1::DirectoryAssignment;
-use vltava_proto::v1::{AssignDirectoriesRequest, log_server};
+use vltava_proto::v1::{AssignDirectoriesRequest, DirectoryAssignment};
 use vltava_threads::{JoinHandle, Notifier, queue};
 use vltava_transport::{ConnectionLimits, Listener};
 
@@ -68,6 +65,7 @@ pub enum HandOver {
 pub struct BrokerHandle {
     state: Arc<BrokerState>,
     services: Services,
+    grpc: GrpcListeners,
     kafka: KafkaListeners,
     shards: Shards,
     threads: Vec<JoinHandle>,
@@ -131,11 +129,13 @@ impl Broker {
         spawn(Box::pin(crate::sampler::run(services.clone())));
         let permanent_tasks = tasks.len();
         let (stopping, stop) = watch::channel(false);
-        tasks.spawn(listen(services.clone(), listener, stop));
+        let grpc = GrpcListeners::new(services.clone());
+        tasks.spawn(grpc.serve(listener, Box::pin(stopped(stop))));
         let kafka = KafkaListeners::new(services.clone());
         Ok(BrokerHandle {
             state,
             services,
+            grpc,
             kafka,
             shards,
             threads,
@@ -326,36 +326,6 @@ async fn watch_directories(state: Arc<BrokerState>, shards: Shards) {
     }
 }
 
-/// Runs the gRPC listener. The health service reports `SERVING` while the broker is unfenced and admits
-/// clients.
-async fn listen(services: Services, listener: Listener, stop: watch::Receiver<bool>) {
-    let state = &services.state;
-    let (reporter, health) = tonic_health::server::health_reporter();
-    let mut activity = state.activity();
-    let mut phases = state.admission.phases();
-    let reporting = tokio::spawn(async move {
-        loop {
-            let is_active = *activity.borrow_and_update();
-            if *phases.borrow_and_update() == AdmissionPhase::Serving && is_active {
-                reporter.set_serving::<log_server::LogServer<LogService>>().await;
-                reporter.set_service_status("", tonic_health::ServingStatus::Serving).await;
-            } else {
-                reporter.set_not_serving::<log_server::LogServer<LogService>>().await;
-                reporter.set_service_status("", tonic_health::ServingStatus::NotServing).await;
-            }
-            let changed = tokio::select! {
-                changed = activity.changed() => changed,
-                changed = phases.changed() => changed,
-            };
-            if changed.is_err() {
-                return;
-            }
-        }
-    });
-    listener::serve(services, listener, health, stopped(stop)).await;
-    reporting.abort();
-}
-
 /// Waits until the broker stops.
 async fn stopped(mut stop: watch::Receiver<bool>) {
     // A dropped handle also means stop.
@@ -363,6 +333,13 @@ async fn stopped(mut stop: watch::Receiver<bool>) {
 }
 
 impl BrokerHandle {
+    /// Also serves gRPC clients, but not other brokers, on one of the options' `client_grpc_listeners`.
+    pub fn serve_grpc_clients(&mut self, listener_access: ListenerAccess, listener: Listener) {
+        let stop = Box::pin(stopped(self.stopping.subscribe()));
+        let limits = self.client_connection_limits(&listener_access.listener);
+        self.tasks.spawn(self.grpc.serve_clients(listener_access, listener, limits, stop));
+    }
+
     /// Also serves the Kafka protocol. `listener_access` has the listener's advertised name, and the
     /// [`Access`](vltava_access::Access) of the broker's options.
     pub fn serve_kafka(&mut self, listener_access: ListenerAccess, listener: Listener) {

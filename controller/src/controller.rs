@@ -10,7 +10,6 @@ use rand::RngExt;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
-use tonic_health::pb::health_server::{Health, HealthServer};
 use vltava_access::ListenerAccess;
 use vltava_model::IncarnationId;
 use vltava_model::seeded::{SeededBug, seeded};
@@ -204,18 +203,12 @@ impl Components {
         mut stop: watch::Receiver<bool>,
         disconnect: watch::Receiver<bool>,
     ) -> JoinHandle<()> {
-        let (_, health) = tonic_health::server::health_reporter();
         let stop = async move {
             // A dropped sender also means stop.
             let _ = stop.wait_for(|stop| *stop).await;
         };
-        let serving = listener::serve(
-            self.services(health, condition, diagnostics),
-            socket,
-            listener_access,
-            stop,
-            disconnect,
-        );
+        let serving =
+            listener::serve(self.services(condition, diagnostics), socket, listener_access, stop, disconnect);
         let fatal = self.fatal.clone();
         tokio::spawn(async move {
             if let Err(error) = serving.await {
@@ -224,12 +217,7 @@ impl Components {
         })
     }
 
-    fn services<H: Health>(
-        &self,
-        health: HealthServer<H>,
-        condition: Option<ConditionHook>,
-        diagnostics: DiagnosticsHook,
-    ) -> Services<HealthServer<H>> {
+    fn services(&self, condition: Option<ConditionHook>, diagnostics: DiagnosticsHook) -> Services {
         let sessions = Sessions {
             local: self.local.clone(),
             published: self.local.published.clone(),
@@ -237,6 +225,7 @@ impl Components {
             snapshot: Default::default(),
             queue: self.queue.clone(),
             timing: self.timing.clone(),
+            members: self.members.clone(),
         };
         Services {
             raft: RaftServer {
@@ -263,7 +252,6 @@ impl Components {
             },
             access: AccessService { queue: self.queue.clone(), published: self.local.published.clone() },
             diagnostics: DiagnosticsService { me: self.local.node(), read: diagnostics },
-            health,
         }
     }
 

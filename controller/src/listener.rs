@@ -10,9 +10,10 @@ use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
 use tokio_stream::StreamExt;
+use tonic::server::NamedService;
 use tonic::transport::Server;
 use tonic::transport::server::Connected;
-use tonic_health::pb::health_server::{Health, HealthServer};
+use tonic_health::ServingStatus;
 use vltava_access::grpc::AuthenticationLayer;
 use vltava_access::{Access, ListenerAccess};
 use vltava_proto::codec::ADMIN_REQUEST_BYTES;
@@ -141,18 +142,21 @@ pub(crate) async fn update_access(access: Arc<Access>, published: PublishedMetad
     }
 }
 
-pub(crate) struct Services<H> {
+pub(crate) struct Services {
     pub raft: RaftService,
     pub controller: ControllerService,
     pub admin: AdminService,
     pub access: AccessService,
     pub diagnostics: DiagnosticsService,
-    pub health: H,
+}
+
+fn name_of<S: NamedService>(_service: &S) -> &'static str {
+    S::NAME
 }
 
 /// Serves the clients that `listener_access` admits, until `stop` completes.
-pub(crate) async fn serve<H: Health>(
-    services: Services<HealthServer<H>>,
+pub(crate) async fn serve(
+    services: Services,
     listener: Listener,
     listener_access: ListenerAccess,
     stop: impl Future<Output = ()>,
@@ -177,6 +181,19 @@ pub(crate) async fn serve<H: Health>(
             .build_v1()
             .expect("the descriptors are compiled into this binary")
     });
+    let diagnostics = DiagnosticsServer::new(services.diagnostics);
+    let (reporter, health) = tonic_health::server::health_reporter();
+    for name in [
+        name_of(&health),
+        name_of(&reflection),
+        name_of(&raft),
+        name_of(&controller),
+        name_of(&admin),
+        name_of(&access),
+        name_of(&diagnostics),
+    ] {
+        reporter.set_service_status(name, ServingStatus::Serving).await;
+    }
     let incoming = listener
         .incoming(ConnectionLimits::new(CONNECTIONS_MAX).for_listener("CONTROLLER", LIMIT_ADVICE))
         .map(move |connection| Ok::<_, io::Error>(AbortableConnection::new(connection?, disconnect.clone())));
@@ -187,13 +204,13 @@ pub(crate) async fn serve<H: Health>(
         .initial_connection_window_size(8 << 20)
         .max_concurrent_streams(STREAMS_MAX)
         .layer(AuthenticationLayer::new(listener_access))
-        .add_service(services.health)
+        .add_service(health)
         .add_service(reflection)
         .add_service(raft)
         .add_service(WithEncodedMessages(controller))
         .add_service(admin)
         .add_service(access)
-        .add_service(DiagnosticsServer::new(services.diagnostics))
+        .add_service(diagnostics)
         .serve_with_incoming_shutdown(incoming, stop)
         .await
 }

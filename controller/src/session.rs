@@ -31,6 +31,7 @@ use crate::feed_snapshot::SharedSnapshot;
 use crate::liveness::SessionId;
 use crate::queue::{Queue, QueueError};
 use crate::raft::local_node::LocalNode;
+use crate::raft::membership::Members;
 use crate::state_machine::PublishedMetadata;
 use crate::timing::{SessionTiming, Timing};
 
@@ -56,6 +57,7 @@ pub(crate) struct Sessions {
     pub snapshot: SharedSnapshot,
     pub queue: Queue,
     pub timing: Timing,
+    pub members: Members,
 }
 
 /// Carries encoded [`ControllerMessage`]s, in pieces that sessions can share.
@@ -305,6 +307,7 @@ impl Sessions {
                 heartbeat_interval_ms: millis(timing.heartbeat_interval),
                 session_timeout_ms: millis(timing.session_timeout),
                 heartbeat_sent_ms: heartbeat.sent_ms,
+                voter_addresses: self.members.identities().into_iter().map(|voter| voter.address).collect(),
                 ..self.handle_heartbeat(session, heartbeat).await?
             };
             self.send(session, controller_message::Message::Heartbeat(reply)).await?;

@@ -152,6 +152,11 @@ async fn start(
     // Listeners first, so that a port in use is reported before any file is opened.
     let http = open_with_loopback(&mut config, &ListenerName::Http).await?;
     let grpc = open_with_loopback(&mut config, &ListenerName::Grpc).await?;
+    let mut client_grpc = Vec::new();
+    for name in config.listeners.client_grpc().cloned().collect::<Vec<_>>() {
+        let opened = open(&mut config, &name).await?;
+        client_grpc.extend(opened.map(|listener| (name, listener)));
+    }
     let mut kafka = Vec::new();
     for name in config.listeners.kafka().cloned().collect::<Vec<_>>() {
         match open(&mut config, &name).await {
@@ -265,6 +270,10 @@ async fn start(
                     return Err(error);
                 }
             };
+            for (name, listener) in client_grpc {
+                let listener = certificates.secure(&name, listener);
+                broker.serve_grpc_clients(security.listener_access(&name, &access), listener);
+            }
             for (name, port) in kafka {
                 let listener_access = security.listener_access(&name, &access);
                 let certificates = certificates.clone();

@@ -152,6 +152,7 @@ pub fn broker(
         log_dirs: log_dirs.clone(),
         unmounted_dirs: Vec::new(),
         advertised: advertised(config),
+        client_grpc_listeners: config.listeners.client_grpc().map(ToString::to_string).collect(),
         controllers: config.voters.iter().map(|voter| voter.address.to_string()).collect(),
         shards: *io_threads,
         shard_queue: *queued_max_requests,
@@ -199,9 +200,8 @@ pub fn broker(
 
 /// The endpoints for clients and other brokers, and the console's, to which other consoles link.
 fn advertised(config: &Config) -> Vec<AdvertisedEndpoint> {
-    let is_told = |listener: &&Listener| {
-        listener.name.is_kafka() || matches!(listener.name, ListenerName::Grpc | ListenerName::SchemaRegistry)
-    };
+    let is_told =
+        |listener: &&Listener| !matches!(listener.name, ListenerName::Controller | ListenerName::Http);
     let told = config.advertised.iter().filter(is_told).map(|listener| AdvertisedEndpoint {
         listener: listener.name.endpoint_name().to_owned(),
         host: listener.address.host.clone(),

@@ -37,6 +37,7 @@ const LAYERS: &[&[&str]] = &[
         "replication_window",
         "registration",
         "request_memory",
+        "retry",
         "shard_calls",
         "tier_state",
         "wake_set",

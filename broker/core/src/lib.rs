@@ -15,7 +15,7 @@
 //! | [`controller_client`] | calls to the active controller |
 //! | [`quorum`] | the session with the active controller, the metadata follower, ISR changes |
 //! | [`requests`] | requests of clients, independent of the protocol |
-//! | [`peers`] | requests to other brokers |
+//! | [`peers`], [`retry`] | the router for calls to other brokers, and the retry policy |
 //! | [`scrubber`] | the background search for damage in logs |
 //! | [`cluster_time`], [`clock`] | the time that retention uses |
 //! | [`shard_calls`] | detection of shards that wait for a hanging disk |
@@ -53,6 +53,7 @@ pub mod replication;
 pub mod replication_window;
 pub mod request_memory;
 pub mod requests;
+pub mod retry;
 pub mod scrubber;
 pub mod shard;
 pub mod shard_calls;

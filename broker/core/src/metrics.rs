@@ -82,6 +82,10 @@ pub struct BrokerMetrics {
     pub refused_no_descriptors: Counter,
     /// Fetches that asked for a session and got none.
     pub refused_fetch_sessions: Counter,
+    /// `PubSub` streams that ended because a delivery was not acknowledged in time.
+    pub overdue_deliveries: Counter,
+    /// Offsets that were passed over for `PubSub` subscribers without being delivered.
+    pub skipped_records: Counter,
     /// Changes of an ISR that were proposed.
     pub isr_proposals: Counter,
     /// Elections that made this broker a leader.
@@ -175,6 +179,16 @@ impl BrokerMetrics {
                 "vltava_broker_refused_fetch_sessions_total",
                 "Fetches that got no session because of max.incremental.fetch.session.cache.slots.",
                 &self.refused_fetch_sessions,
+            ),
+            counter(
+                "vltava_pubsub_overdue_deliveries_total",
+                "Subscriptions that ended because a delivery was not acknowledged in time.",
+                &self.overdue_deliveries,
+            ),
+            counter(
+                "vltava_pubsub_skipped_records_total",
+                "Records that subscribers missed because they were deleted or too large.",
+                &self.skipped_records,
             ),
             counter(
                 "vltava_broker_isr_proposals_total",

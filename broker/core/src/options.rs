@@ -86,6 +86,8 @@ pub struct BrokerOptions {
     pub unmounted_dirs: Vec<PathBuf>,
     /// The endpoints that clients and peers are given.
     pub advertised: Vec<AdvertisedEndpoint>,
+    /// The names of the gRPC listeners that are only for clients.
+    pub client_grpc_listeners: Vec<String>,
     /// `HOST:PORT` of the configured controllers.
     pub controllers: Vec<String>,
     /// How many shard threads own partitions; at least one.

@@ -1,8 +1,13 @@
 //! Memory for requests and their responses, which all clients of a broker share.
 
+mod streams;
+
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use self::streams::{ConnectionAccount, ConnectionAccounts};
+pub use self::streams::{ResponsePermit, StreamMemory};
 
 /// The memory per partition for a produce request's state and response, in bytes.
 const PARTITION_BYTES: usize = 1024;
@@ -15,6 +20,9 @@ pub struct RequestMemory {
     /// The part of `grpc_records` that messages may hold before they have arrived.
     grpc_arriving: Arc<Semaphore>,
     responses: Arc<Semaphore>,
+    /// What gRPC streams keep while their clients do not read them.
+    stalled: Arc<Semaphore>,
+    connections: ConnectionAccounts,
     /// Records that are read ahead for subscribers.
     prefetch: Arc<Semaphore>,
     max: usize,
@@ -28,7 +36,16 @@ impl RequestMemory {
         let max = kib(bytes).min(Semaphore::MAX_PERMITS);
         let all = || Arc::new(Semaphore::new(max));
         let grpc_arriving = Arc::new(Semaphore::new(max / 2));
-        Self { requests: all(), grpc_records: all(), grpc_arriving, responses: all(), prefetch: all(), max }
+        Self {
+            requests: all(),
+            grpc_records: all(),
+            grpc_arriving,
+            responses: all(),
+            stalled: all(),
+            connections: ConnectionAccounts::default(),
+            prefetch: all(),
+            max,
+        }
     }
 
     /// Waits for memory for a Kafka request. A request larger than the pool waits for the whole pool.
@@ -55,12 +72,29 @@ impl RequestMemory {
 
     /// Reserves memory for records to be read, and returns how many bytes may be read. Never waits, and takes
     /// at most half of what is left: clients that do not read their responses make those of others smaller,
-    /// never late.
+    /// never late. A read returns one batch even if nothing is granted, so a connection that can have many responses
+    /// at once must use [`Self::stream`].
     pub fn take_for_records(&self, bytes: usize, permit: &mut Option<MemoryPermit>) -> usize {
         *permit = None;
         let permits = permits(kib(bytes).min(self.responses.available_permits() / 2));
         *permit = self.responses.clone().try_acquire_many_owned(permits).ok();
         permit.as_ref().map_or(0, |permit| permit.num_permits() * 1024).min(bytes)
+    }
+
+    /// The memory for the responses of one gRPC call. A call without a connection counts as one of its own.
+    pub fn stream(&self, connection: Option<u64>) -> StreamMemory {
+        let new = || Arc::new(ConnectionAccount::new(self.responses.clone(), self.stalled.clone()));
+        StreamMemory::new(match connection {
+            Some(number) => self.connections.get_or_insert(number, new),
+            None => new(),
+        })
+    }
+
+    /// Reserves memory for records that a slow subscriber keeps for any time. It leaves half of the pool to unread
+    /// responses, which cannot be fetched again.
+    pub fn take_for_slow_subscriber(&self, bytes: usize) -> Option<MemoryPermit> {
+        let permit = self.stalled.clone().try_acquire_many_owned(permits(kib(bytes))).ok();
+        permit.filter(|_| self.stalled.available_permits() >= self.max / 2)
     }
 
     /// Waits for memory to read records ahead. Its holders must release it without waiting for a client.
@@ -87,7 +121,7 @@ impl RequestMemory {
 
     /// The memory that gRPC requests, responses and prefetched records hold.
     pub fn used_bytes(&self) -> usize {
-        [&self.grpc_records, &self.responses, &self.prefetch]
+        [&self.grpc_records, &self.responses, &self.stalled, &self.prefetch]
             .iter()
             .map(|pool| (self.max - pool.available_permits()) * 1024)
             .sum()

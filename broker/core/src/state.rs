@@ -83,7 +83,7 @@ vltava_model::send_and_sync! {
         /// budgets are full of forwarded requests could not read each other's.
         pub relay_memory: RequestMemory,
         pub grpc_windows: Arc<WindowBudget>,
-        /// Connections for requests to other brokers.
+        /// The router for calls to other brokers.
         pub peers: Peers,
         pub links: Arc<Links>,
         /// Partitions led here that are known to be part of a transaction.
@@ -160,7 +160,7 @@ impl BrokerState {
                 window,
             ),
             registration,
-            peers: Peers::new(options.dialer.clone(), image.clone()),
+            peers: Peers::new(options.node_id, options.dialer.clone(), image.clone(), links.clone()),
             links,
             verified_partitions: VerifiedPartitions::default(),
             refused_batches: RefusedBatches::default(),

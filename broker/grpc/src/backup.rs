@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use tonic::{Request, Response, Status};
-use vltava_broker_core::request_memory;
 use vltava_broker_core::requests::Caller;
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::backup::{catalog, groups, import, partitions};
@@ -13,10 +12,8 @@ use vltava_model::access::QuotaKey;
 use vltava_proto::status;
 use vltava_proto::v1::backup_server::Backup;
 use vltava_proto::v1::*;
-use vltava_transport::ResponseGuards;
 
-use super::log::with_guards;
-use super::{caller_of, fetch, quotas};
+use super::{budgeted, caller_of, fetch, quotas};
 
 #[derive(Clone)]
 pub struct BackupService(pub Services);
@@ -43,15 +40,14 @@ impl Backup for BackupService {
     ) -> Result<Response<ExportBatchesResponse>, Status> {
         let (state, caller, request) = (&self.0.state, caller_of(&request), request.into_inner());
         quotas::wait(&caller, QuotaKey::ConsumerByteRate).await;
-        let (max_bytes, mut permit) =
-            (quotas::limit_to_burst(&caller, fetch::max_bytes(request.max_bytes)), None);
-        let grant = || state.memory.take_for_records(max_bytes, &mut permit);
+        let max_bytes = quotas::limit_to_burst(&caller, fetch::max_bytes(request.max_bytes));
+        let permit = budgeted::memory(&state.memory, &caller).acquire(fetch::reserved_bytes(max_bytes)).await;
+        let grant = || permit.bytes().min(max_bytes);
         let exported =
             partitions::export(state, &caller, &request, grant).await.map_err(status::from_refusal)?;
         quotas::record_bytes(&caller, QuotaKey::ConsumerByteRate, exported.batches.len());
-        let guards = ResponseGuards::default();
-        guards.attach(request_memory::shrink(permit, exported.batches.len()));
-        Ok(with_guards(guards, exported))
+        let permit = permit.resized(exported.batches.len());
+        Ok(budgeted::unary(exported, Some(permit)))
     }
 
     async fn import_batches(

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tonic::Request;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::quorum::damage::elect_halted;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
 use vltava_broker_core::shard::command::Command;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::{ErrorCode, NodeId, Refusal};
-use vltava_proto::v1::condition_client::ConditionClient;
 use vltava_proto::v1::{BrokerRepair, RepairBrokerRequest, RepairBrokerResponse};
 use vltava_threads::{joined, offload};
 
@@ -32,7 +32,7 @@ pub(crate) async fn repair(
         u32::try_from(repair_here(state, &request).await?).unwrap_or(u32::MAX)
     } else {
         let forwarded = forwarding::to_broker(state, node, is_forwarded, request.clone())?;
-        let call = async |channel| ConditionClient::new(channel).repair_broker(forwarded).await;
+        let call = async |route: Route| route.condition().repair_broker(forwarded).await;
         state.peers.request(node, FORWARD_TIMEOUT, call).await?.replicas
     };
     let change = match request.repair() {

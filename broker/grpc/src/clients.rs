@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::BrokerState as RegistrationState;
 use vltava_model::{ErrorCode, NodeId, Refusal};
-use vltava_proto::v1::condition_client::ConditionClient;
 use vltava_proto::v1::{DescribeClientsRequest, DescribeClientsResponse, TopicProducer};
 
 const TOPICS_MAX: usize = 100;
@@ -65,7 +65,7 @@ async fn describe_remote(
     node: NodeId,
     request: DescribeClientsRequest,
 ) -> Result<DescribeClientsResponse, NodeId> {
-    let call = async |channel| ConditionClient::new(channel).describe_clients(request).await;
+    let call = async |route: Route| route.condition().describe_clients(request).await;
     state.peers.request(node, PEER_TIMEOUT, call).await.map_err(|_| node)
 }
 

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::task::JoinSet;
 use tonic::{Request, Response, Status};
 use vltava_access::ThrottledClient;
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
 use vltava_broker_core::cluster_time::HoldReason;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, disks, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::limit_usage;
@@ -20,7 +20,6 @@ use vltava_broker_services::tiering;
 use vltava_metadata::BrokerState as RegistrationState;
 use vltava_model::{ErrorCode, LevelRange, NodeId, Refusal, TopicPartition};
 use vltava_proto::v1;
-use vltava_proto::v1::condition_client::ConditionClient;
 use vltava_proto::v1::condition_server::Condition;
 use vltava_proto::v1::{
     BrokerCondition, BrokerProcess, BrokerReplica, CertificateExpiry, DescribeBrokersRequest,
@@ -162,13 +161,10 @@ async fn describe_remote(
     node: NodeId,
     timeout: Duration,
 ) -> Result<BrokerCondition, Refusal> {
-    let call = async |channel| {
-        let mut broker = ConditionClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        broker.describe_brokers(DescribeBrokersRequest { here: true }).await
-    };
-    // A broker that leads nothing has no followers that would notice it.
-    let response =
-        state.peers.request(node, timeout, call).await.inspect_err(|_| state.links.suspect(node))?;
+    let call =
+        async |route: Route| route.condition().describe_brokers(DescribeBrokersRequest { here: true }).await;
+    // This also tests the link: a broker that leads nothing has no followers that would notice it.
+    let response = state.peers.request_directly(node, timeout, call).await?;
     let found = response.brokers.into_iter().find(|found| found.broker_id == node.get());
     found.ok_or_else(|| {
         let message = format!("another broker responds at the address of broker {node}");

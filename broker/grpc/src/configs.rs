@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use vltava_broker_core::configs;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::{ConfigTarget, Image};
 use vltava_model::{ErrorCode, NodeId, Refusal};
-use vltava_proto::v1::admin_client::AdminClient;
 use vltava_proto::v1::{
     self, ConfigDescription, ConfigEntry, DescribeConfigsRequest, DescribeConfigsResponse,
 };
@@ -105,8 +105,7 @@ async fn describe_remote(
         Refusal::new(ErrorCode::BrokerNotAvailable, message)
     };
     let count = targets.len();
-    let call =
-        async |channel| AdminClient::new(channel).describe_configs(DescribeConfigsRequest { targets }).await;
+    let call = async |route: Route| route.admin().describe_configs(DescribeConfigsRequest { targets }).await;
     let response = state.peers.request(node, PEER_TIMEOUT, call).await;
     let response = response.map_err(|refusal| unknown(&refusal.message))?;
     if response.targets.len() == count {

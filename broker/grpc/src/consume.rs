@@ -5,10 +5,12 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
+use vltava_broker_core::request_memory::{ResponsePermit, StreamMemory};
+use vltava_broker_core::requests::read::Position;
 use vltava_broker_core::requests::{Caller, Resource, offsets, read};
 use vltava_broker_core::state::BrokerState;
 use vltava_model::access::QuotaKey;
-use vltava_model::{ErrorCode, Offset};
+use vltava_model::{ErrorCode, Offset, Refusal};
 use vltava_proto::status;
 use vltava_proto::v1::{ConsumeRequest, FetchResponse};
 
@@ -27,6 +29,7 @@ const RETAINED_BYTES_MAX: usize = 8 * 1024 * 1024;
 pub async fn serve(
     state: Arc<BrokerState>,
     caller: Caller,
+    memory: StreamMemory,
     mut inbound: Streaming<ConsumeRequest>,
 ) -> Result<mpsc::Receiver<Result<BudgetedResponse, Status>>, Status> {
     let first = inbound.message().await?.ok_or_else(missing_start)?;
@@ -35,7 +38,7 @@ pub async fn serve(
     let params = fetch::parse_request(&state, &caller, &start).map_err(status::from_refusal)?;
     let (out, responses) = mpsc::channel(OUT_QUEUE);
     tokio::spawn(async move {
-        let ended = run((state, caller), inbound, params, first.grant_bytes, &out).await;
+        let ended = run((state, caller), &memory, inbound, params, first.grant_bytes, &out).await;
         if let Some(last) = ended.transpose() {
             // The client may have disconnected.
             let _ = out.send(last.map(|redirect| (redirect, None))).await;
@@ -101,9 +104,23 @@ fn check(caller: &Caller, topic: &str) -> Result<(), Status> {
     relay::check_read(caller, &Resource::Topic(topic)).map_err(status::from_refusal)
 }
 
+/// Waits for memory for the next response. A download comes first, so that a slow remote store holds none.
+async fn reserve(
+    state: &Arc<BrokerState>,
+    memory: &StreamMemory,
+    position: &Position,
+    max_bytes: usize,
+) -> Result<ResponsePermit, Refusal> {
+    if position.is_remote() {
+        read::read_uncounted(state, &Position { max_bytes: 1, ..position.clone() }).await?;
+    }
+    Ok(memory.acquire(fetch::reserved_bytes(max_bytes)).await)
+}
+
 /// Returns the redirect that ends the stream, if any.
 async fn run(
     (state, caller): (Arc<BrokerState>, Caller),
+    memory: &StreamMemory,
     mut inbound: Streaming<ConsumeRequest>,
     mut params: FetchParams,
     granted: u64,
@@ -132,17 +149,30 @@ async fn run(
             }
         }
         let pause = not_before.filter(|at| *at > Instant::now());
-        if grant.is_open() && pause.is_none() {
+        let may_send = grant.is_open() && pause.is_none();
+        if may_send {
             check(&caller, &shared.topic_name())?;
+            if rest.is_none()
+                && let Some(redirect) = params.route(&state).map_err(status::from_refusal)?
+            {
+                return Ok(Some(redirect));
+            }
+        }
+        if may_send && (rest.is_some() || !params.position.is_caught_up()) {
+            let mut has_room = |bytes| state.memory.take_for_records(bytes, &mut rest_permit) == bytes;
+            rest = rest.filter(|rest| has_room(rest.open_bytes()));
+            let Ok(slot) = out.reserve().await else { return Ok(None) };
+            let permit = tokio::select! {
+                biased;
+                permit = reserve(&state, memory, &params.position, max_bytes) => permit.map_err(status::from_refusal)?,
+                () = out.closed() => return Ok(None),
+                status = &mut logged_out => return Err(status),
+            };
             rest_permit = None;
-            let mut permit = None;
-            params.position.max_bytes = state.memory.take_for_records(max_bytes, &mut permit);
+            params.position.max_bytes = permit.bytes().min(max_bytes);
             let source = match rest.take() {
                 Some(rest) => Some(RecordSource::Rest(rest)),
                 None => {
-                    if let Some(redirect) = params.route(&state).map_err(status::from_refusal)? {
-                        return Ok(Some(redirect));
-                    }
                     let slice = match read::read(&state, &params.position).await {
                         Ok(slice) => slice,
                         Err(refusal) => {
@@ -164,12 +194,12 @@ async fn run(
                     not_before = (!wait.is_zero()).then(|| Instant::now() + wait);
                 }
                 params.position.offset = Offset::new(response.next_offset);
-                let permit = fetch::shrink_permit(permit, &response);
-                if out.send(Ok((response, permit))).await.is_err() {
-                    return Ok(None);
-                }
+                let permit = permit.resized(response.bytes as usize);
+                slot.send(Ok((response, Some(permit))));
                 continue;
             }
+        } else if may_send {
+            read::count_as_fetched(&params.position, &[]);
         } else if rest_permit.is_none() {
             let mut has_room = |bytes| state.memory.take_for_records(bytes, &mut rest_permit) == bytes;
             rest = rest.filter(|rest| rest.open_bytes() <= RETAINED_BYTES_MAX && has_room(rest.open_bytes()));
@@ -187,7 +217,7 @@ async fn run(
                 Some(message) => grant.add(message.grant_bytes),
                 None => is_input_closed = true,
             },
-            () = changed, if grant.is_open() && pause.is_none() => {}
+            () = changed, if may_send => {}
             Ok(()) = metadata.changed(), if params.is_routed => {}
             () = tokio::time::sleep_until(pause.unwrap_or_else(Instant::now)), if pause.is_some() => {}
             status = &mut logged_out => return Err(status),

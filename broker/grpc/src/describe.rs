@@ -180,7 +180,7 @@ pub async fn cluster(
     Ok(DescribeClusterResponse {
         cluster_id: state.cluster_id().to_wire(),
         controller_id: state.controller.node().map(NodeId::get),
-        brokers: metadata::brokers(&image),
+        brokers: metadata::brokers(state, &image, caller),
         features: image.features().iter().map(|(name, level)| (name.to_owned(), level)).collect(),
         metadata_offset: image.offset().get(),
         topic_count: u32::try_from(topics).unwrap_or(u32::MAX),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 use vltava_broker_core::channel::{self, MAX_MESSAGE_BYTES};
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::quorum::survey;
 use vltava_broker_core::requests::{Caller, Resource, authorise};
 use vltava_broker_core::state::BrokerState;
@@ -49,7 +50,9 @@ async fn read(
     let node_id = state.node_id.get();
     match request.node {
         Some(Node::BrokerId(id)) if id != node_id => {
-            state.peers.request(NodeId::new(id), PEER_TIMEOUT, |channel| read_remote(channel, part)).await
+            let request = ReadDiagnosticsRequest { part: part.into(), node: None };
+            let call = async |route: Route| route.diagnostics().read_diagnostics(request).await;
+            state.peers.request(NodeId::new(id), PEER_TIMEOUT, call).await
         }
         Some(Node::ControllerId(id)) if id != node_id => read_controller(state, id, part).await,
         _ => Ok(ReadDiagnosticsResponse { node_id, text: (state.options.diagnostics)(part) }),

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tonic::Request;
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, disks, log_dir_moves, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::BrokerState as RegistrationState;
 use vltava_model::{ErrorCode, NodeId, Refusal};
-use vltava_proto::v1::admin_client::AdminClient;
 use vltava_proto::v1::{
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, BrokerLogDirs, DescribeLogDirsRequest,
     DescribeLogDirsResponse, LogDir, LogDirMoveResult, LogDirReplica,
@@ -85,10 +84,7 @@ async fn describe_remote(
     node: NodeId,
     request: DescribeLogDirsRequest,
 ) -> Result<BrokerLogDirs, Refusal> {
-    let call = async |channel| {
-        let mut admin = AdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        admin.describe_log_dirs(request).await
-    };
+    let call = async |route: Route| route.admin().describe_log_dirs(request).await;
     let response = state.peers.request(node, PEER_TIMEOUT, call).await?;
     let found = response.brokers.into_iter().find(|found| found.broker_id == node.get());
     found.ok_or_else(|| {
@@ -146,10 +142,7 @@ pub async fn move_replicas(
         return Ok(AlterReplicaLogDirsResponse { results: results.collect() });
     }
     let forwarded = forwarding::to_broker(state, node, is_forwarded, request.clone())?;
-    let call = async |channel| {
-        let mut admin = AdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        admin.alter_replica_log_dirs(forwarded).await
-    };
+    let call = async |route: Route| route.admin().alter_replica_log_dirs(forwarded).await;
     let response = state.peers.request(node, MOVE_TIMEOUT, call).await?;
     // The other broker logs these as this one's changes.
     for (requested, _) in

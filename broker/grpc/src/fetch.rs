@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use prost::Message;
+use prost::encoding::{WireType, encode_key, encode_varint};
 use tokio::time::Instant;
-use vltava_broker_core::channel::GRPC;
-use vltava_broker_core::request_memory::{self, MemoryPermit};
+use vltava_broker_core::request_memory::ResponsePermit;
 use vltava_broker_core::requests::read::{self, Isolation, Limits, Position, ReadRole, Slice};
 use vltava_broker_core::requests::read_routing::{self, ClientLocation, Route};
 use vltava_broker_core::requests::{Caller, Operation, target};
@@ -17,10 +18,12 @@ use vltava_proto::v1::{FetchRequest, FetchResponse, IsolationLevel, RecordFormat
 
 use super::committed::only_committed;
 use super::plain::{RecordChunk, RecordsError, Unpacker};
-use super::{quotas, topic_ref};
+use super::{budgeted, quotas, topic_ref};
 
 const DEFAULT_BYTES: usize = 1024 * 1024;
 const MAX_BYTES: usize = 16 * 1024 * 1024;
+/// The number of the field `FetchResponse.batches`.
+const BATCHES_FIELD: u32 = 2;
 const MAX_WAIT: Duration = Duration::from_secs(60);
 
 /// Where to read, and the record format of the response.
@@ -29,6 +32,7 @@ pub struct FetchParams {
     pub format: RecordFormat,
     /// Empty if the client has none.
     rack: String,
+    listener: Arc<str>,
     /// Whether the client follows redirects.
     pub is_routed: bool,
 }
@@ -39,7 +43,7 @@ impl FetchParams {
         if !self.is_routed {
             return Ok(None);
         }
-        let client = ClientLocation { rack: &self.rack, listener: GRPC };
+        let client = ClientLocation { rack: &self.rack, listener: &self.listener };
         Ok(match read_routing::route(state, client, &mut self.position)? {
             Route::Local => None,
             Route::ToFollower(node) | Route::ToLeader(node) => Some(self.redirect(node)),
@@ -85,6 +89,7 @@ pub fn parse_request(
         position: Position { handle, offset, max_bytes, epoch, isolation, role: ReadRole::Leader },
         format,
         rack: request.client_rack.clone(),
+        listener: caller.listener.clone(),
         is_routed: !request.client_rack.is_empty() && !request.is_leader_only,
     })
 }
@@ -101,6 +106,11 @@ pub fn max_bytes(requested: u32) -> usize {
     }
 }
 
+/// The memory to reserve for a read. Its first batch can be larger than `max_bytes`, and usually fits the default.
+pub fn reserved_bytes(max_bytes: usize) -> usize {
+    max_bytes.max(DEFAULT_BYTES)
+}
+
 pub fn isolation(level: i32) -> Result<Isolation, Refusal> {
     match IsolationLevel::try_from(level) {
         Ok(IsolationLevel::ReadUncommitted) => Ok(Isolation::ReadUncommitted),
@@ -110,7 +120,7 @@ pub fn isolation(level: i32) -> Result<Isolation, Refusal> {
 }
 
 /// A response, and its share of the memory budget of all clients, held until it is sent.
-pub type BudgetedResponse = (FetchResponse, Option<MemoryPermit>);
+pub type BudgetedResponse = (FetchResponse, Option<ResponsePermit>);
 
 pub async fn fetch(
     state: &Arc<BrokerState>,
@@ -128,23 +138,41 @@ pub async fn fetch(
         max_bytes: params.position.max_bytes,
         deadline: Instant::now() + wait,
     };
+    wait_for_records(&params.position, limits).await;
     let mut permit = None;
-    let mut granted = 0;
-    let grant = |bytes| {
-        granted = state.memory.take_for_records(bytes, &mut permit);
-        granted
+    let mut slices = if params.position.is_caught_up() {
+        read::count_as_fetched(&params.position, &[]);
+        vec![Ok(Slice { next: params.position.offset, ..Slice::default() })]
+    } else {
+        let granted = budgeted::memory(&state.memory, caller).acquire(reserved_bytes(limits.max_bytes)).await;
+        params.position.max_bytes = granted.bytes().min(limits.max_bytes);
+        permit = Some(granted);
+        let limits = Limits { deadline: Instant::now(), ..limits };
+        read::read_any(state, std::slice::from_ref(&params.position), limits, std::convert::identity).await
     };
-    let mut slices = read::read_any(state, std::slice::from_ref(&params.position), limits, grant).await;
     let slice = match slices.pop().expect("one position has one result") {
         Ok(slice) => slice,
         Err(refusal) => return Ok((params.fall_back(state, refusal)?, None)),
     };
-    params.position.max_bytes = granted;
     let (response, _) = respond(&params, RecordSource::Stored(slice)).await?;
     quotas::record_bytes(caller, QuotaKey::ConsumerByteRate, response.bytes as usize);
     params.count_sent(state, &response);
-    let permit = shrink_permit(permit, &response);
+    let permit = permit.map(|permit| permit.resized(response.bytes as usize));
     Ok((response, permit))
+}
+
+/// Waits without memory until a read has enough records or an error, or until the deadline.
+async fn wait_for_records(position: &Position, limits: Limits) {
+    loop {
+        // Register before checking, so that no wakeup is missed.
+        let changed = position.handle.shared().changed();
+        if Instant::now() >= limits.deadline
+            || read::has_min_bytes(std::slice::from_ref(position), limits).await
+            || tokio::time::timeout_at(limits.deadline, changed).await.is_err()
+        {
+            return;
+        }
+    }
 }
 
 /// Removes batches that exceed `max_bytes`. The high watermark still shows that there are records.
@@ -155,9 +183,15 @@ pub fn omit_oversized(response: FetchResponse, offset: u64, max_bytes: u32) -> F
     FetchResponse { batches: Default::default(), bytes: 0, next_offset: offset, ..response }
 }
 
-/// Shrinks the permit to the size of the response.
-pub fn shrink_permit(permit: Option<MemoryPermit>, response: &FetchResponse) -> Option<MemoryPermit> {
-    request_memory::shrink(permit, response.bytes as usize)
+/// Encodes a response without copying its batches.
+pub fn encode(mut response: FetchResponse) -> Vec<Bytes> {
+    let batches = std::mem::take(&mut response.batches);
+    let mut head = response.encode_to_vec();
+    if !batches.is_empty() {
+        encode_key(BATCHES_FIELD, WireType::LengthDelimited, &mut head);
+        encode_varint(batches.len() as u64, &mut head);
+    }
+    vec![Bytes::from(head), batches]
 }
 
 /// The records for a response.
@@ -210,4 +244,18 @@ pub async fn respond(
     let (chunk, rest) = unpacked.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))?;
     let RecordChunk { records, next, bytes } = chunk;
     Ok((FetchResponse { records, next_offset: next.get(), bytes: bytes as u64, ..response }, rest))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_encoded_response_shares_its_batches() {
+        let batches = Bytes::from(vec![7_u8; 300]);
+        let response = FetchResponse { batches: batches.clone(), next_offset: 5, ..FetchResponse::default() };
+        let pieces = encode(response.clone());
+        assert_eq!(pieces[1].as_ptr(), batches.as_ptr());
+        assert_eq!(FetchResponse::decode(pieces.concat().as_slice()).unwrap(), response);
+    }
 }

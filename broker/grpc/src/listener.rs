@@ -1,16 +1,15 @@
-//! The gRPC listener: all services of a broker on one port, with reflection and the standard health service.
+//! The gRPC listeners: the services of a broker on one port, with reflection and the standard health service.
 
-use std::future::Future;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use tonic::service::Routes;
-use tonic_health::pb::health_server::{Health, HealthServer};
 use tower_layer::Layer;
+use vltava_access::ListenerAccess;
 use vltava_access::grpc::AuthenticationLayer;
 use vltava_broker_core::channel::GRPC;
 use vltava_broker_core::channel::{FRAME_BYTES, KEEPALIVE, MAX_MESSAGE_BYTES, RequestWindows};
 use vltava_broker_core::connections;
+use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::services::Services;
 use vltava_proto::codec::ADMIN_REQUEST_BYTES;
 use vltava_proto::pubsub::pub_sub_server::PubSubServer;
@@ -39,7 +38,8 @@ use vltava_proto::v1::transaction_admin_server::TransactionAdminServer;
 use vltava_proto::v1::transaction_peer_server::TransactionPeerServer;
 use vltava_proto::v1::transactional_producer_server::TransactionalProducerServer;
 use vltava_transport::{
-    GrpcServer, LazyService, Listener, WithEncodedMessages, WithRequests, WithResponseGuards,
+    ConnectionLimits, GrpcServer, LazyService, Listener, WithEncodedMessages, WithRequests,
+    WithResponseGuards,
 };
 
 use crate::access::AccessService;
@@ -50,10 +50,13 @@ use crate::backup::BackupService;
 use crate::condition::ConditionService;
 use crate::connection_shares::ConnectionShares;
 use crate::dead_letters::DeadLetterService;
+use crate::detour::DetourService;
 use crate::diagnostics::DiagnosticsService;
 use crate::groups::GroupService;
+use crate::gzip::WithGzip;
+use crate::health::{self, NamedRoutes};
 use crate::log::{LogService, ReplicaService};
-use crate::message_memory::WithMessageMemory;
+use crate::message_memory::{WithMessageMemory, carries_records};
 use crate::mirrors::MirrorService;
 use crate::pubsub::PubSubService;
 use crate::queue::QueueService;
@@ -70,43 +73,111 @@ const MESSAGE_SLACK: usize = 1024 * 1024;
 /// Above the limit of the registry's REST API, which has the better error message.
 const SCHEMA_REQUEST_BYTES: usize = 8 << 20;
 
-/// Serves until `stop` completes.
-pub async fn serve(
+/// All gRPC listeners of a broker. They share the services, and with them their state and their limits.
+pub struct GrpcListeners {
     services: Services,
-    listener: Listener,
-    health: HealthServer<impl Health>,
-    stop: impl Future<Output = ()> + Send + 'static,
-) {
-    let routes = admin_routes(services.clone(), health);
-    serve_routes(services, listener, routes, Box::pin(stop)).await
+    client_routes: NamedRoutes,
 }
 
-/// Boxed and not generic, so that the request path is compiled with this crate's optimizations instead of the caller's.
-fn serve_routes(
-    services: Services,
-    listener: Listener,
-    admin_routes: Routes,
-    stop: BoxFuture<'static, ()>,
-) -> BoxFuture<'static, ()> {
-    let state = services.state.clone();
-    let connection_limits = connections::listener_limits(&state.connection_limits, GRPC);
-    let incoming = listener.incoming(connection_limits).listed_in(&state.open_connections, GRPC);
-    let authentication = AuthenticationLayer::new(state.options.listener_access.clone());
-    let server = GrpcServer {
-        windows: state.grpc_windows.clone(),
-        connection_window: RequestWindows::within(state.options.queued_max_bytes).connection,
-        frame_bytes: FRAME_BYTES,
-        keepalive: KEEPALIVE,
-    };
-    let routes = with_data_services(admin_routes, services).prepare();
-    Box::pin(server.serve(incoming, AdmissionLayer::new(state).layer(authentication.layer(routes)), stop))
+impl GrpcListeners {
+    /// Inlined for the sake of `admin_routes`.
+    #[inline]
+    pub fn new(services: Services) -> Self {
+        let client_routes = with_data_services(admin_routes(services.clone()), services.clone());
+        Self { services, client_routes }
+    }
+
+    /// Serves clients and other brokers on the listener `GRPC`, until `stop` completes.
+    pub fn serve(&self, listener: Listener, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
+        let state = &self.services.state;
+        let routes = with_peer_services(self.client_routes.clone(), self.services.clone());
+        let limits = connections::listener_limits(&state.connection_limits, GRPC);
+        self.serve_routes(routes, state.options.listener_access.clone(), listener, limits, stop)
+    }
+
+    /// Serves only clients, until `stop` completes.
+    pub fn serve_clients(
+        &self,
+        access: ListenerAccess,
+        listener: Listener,
+        limits: ConnectionLimits,
+        stop: BoxFuture<'static, ()>,
+    ) -> BoxFuture<'static, ()> {
+        self.serve_routes(self.client_routes.clone(), access, listener, limits, stop)
+    }
+
+    /// Boxed and not generic, so that the request path is compiled with this crate's optimizations instead of the caller's.
+    fn serve_routes(
+        &self,
+        routes: NamedRoutes,
+        access: ListenerAccess,
+        listener: Listener,
+        limits: ConnectionLimits,
+        stop: BoxFuture<'static, ()>,
+    ) -> BoxFuture<'static, ()> {
+        let state = self.services.state.clone();
+        let incoming = listener.incoming(limits).listed_in(&state.open_connections, &access.listener);
+        let server = GrpcServer {
+            windows: state.grpc_windows.clone(),
+            connection_window: RequestWindows::within(state.options.queued_max_bytes).connection,
+            frame_bytes: FRAME_BYTES,
+            keepalive: KEEPALIVE,
+        };
+        let (reporter, health_server) = tonic_health::server::health_reporter();
+        let NamedRoutes { routes, names } = routes.add_service(health_server);
+        let service =
+            WithGzip { service: routes.prepare(), state: state.clone(), is_delegated: carries_records };
+        let service = AuthenticationLayer::new(access).layer(service);
+        let service = AdmissionLayer::new(state.clone()).layer(service);
+        let serving: BoxFuture<'static, ()> = Box::pin(server.serve(incoming, service, stop));
+        Box::pin(async move {
+            tokio::select! {
+                // The first health check must find its status.
+                biased;
+                () = health::report(&state, reporter, &names) => {}
+                () = serving => {}
+            }
+        })
+    }
+}
+
+/// The size limit of a client's message, in bytes.
+fn client_limit(state: &BrokerState) -> usize {
+    state.options.max_request_bytes.max(16 * 1024 * 1024) + MESSAGE_SLACK
+}
+
+/// Adds the services that only other brokers call.
+fn with_peer_services(routes: NamedRoutes, services: Services) -> NamedRoutes {
+    let Services { state, queues, schedules, transactions, schema_registry, mirror_control, .. } = services;
+    let replica = ReplicaServer::new(ReplicaService::new(state.clone()))
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let schedule_peer =
+        SchedulePeerServer::new(ScheduleService(schedules)).max_decoding_message_size(client_limit(&state));
+    let group_peer =
+        GroupPeerServer::new(GroupService::new(queues)).max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let transaction_peer = TransactionPeerServer::new(TransactionService::new(transactions))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES);
+    let schema_peer = SchemaRegistryPeerServer::new(SchemaRegistryService(schema_registry))
+        .max_decoding_message_size(SCHEMA_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    let mirror_peer = MirrorPeerServer::new(MirrorService(mirror_control))
+        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES);
+    routes
+        .add_service(WithEncodedMessages(WithRequests(replica)))
+        .add_service(schedule_peer)
+        .add_service(group_peer)
+        .add_service(transaction_peer)
+        .add_service(schema_peer)
+        .add_service(mirror_peer)
+        .add_service(DetourService(state))
 }
 
 /// Adds the services that carry records, offset commits or transactions.
-fn with_data_services(routes: Routes, services: Services) -> Routes {
-    let Services { state, groups: group_coordinators, queues, schedules, transactions, .. } =
-        services.clone();
-    let client_limit = state.options.max_request_bytes.max(16 * 1024 * 1024) + MESSAGE_SLACK;
+fn with_data_services(routes: NamedRoutes, services: Services) -> NamedRoutes {
+    let Services { state, groups: group_coordinators, queues, transactions, .. } = services.clone();
+    let client_limit = client_limit(&state);
     let log = LogServer::new(LogService::new(&services))
         .max_decoding_message_size(client_limit)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -121,9 +192,6 @@ fn with_data_services(routes: Routes, services: Services) -> Routes {
         shares: Arc::new(ConnectionShares::new(state.relay_memory.pool_bytes())),
         message_bytes_max: client_limit,
     };
-    let replica = ReplicaServer::new(ReplicaService::new(state.clone()))
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let groups = ConsumerGroupServer::new(ConsumerGroupService::new(group_coordinators.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -133,12 +201,6 @@ fn with_data_services(routes: Routes, services: Services) -> Routes {
     let queue = QueueServer::new(QueueService::new(state.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let schedule_peer =
-        SchedulePeerServer::new(ScheduleService(schedules)).max_decoding_message_size(client_limit);
-    let group_peer =
-        GroupPeerServer::new(GroupService::new(queues)).max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let transaction_peer = TransactionPeerServer::new(TransactionService::new(transactions.clone()))
-        .max_decoding_message_size(ADMIN_REQUEST_BYTES);
     let transactional_producer =
         TransactionalProducerServer::new(TransactionService::new(transactions.clone()))
             .max_decoding_message_size(ADMIN_REQUEST_BYTES);
@@ -147,21 +209,18 @@ fn with_data_services(routes: Routes, services: Services) -> Routes {
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     routes
         .add_service(WithResponseGuards(log))
-        .add_service(WithEncodedMessages(WithRequests(replica)))
         .add_service(groups)
         .add_service(WithResponseGuards(share_groups))
-        .add_service(queue)
+        .add_service(WithResponseGuards(queue))
         .add_service(WithResponseGuards(pubsub))
-        .add_service(schedule_peer)
         .add_service(WithResponseGuards(backup))
-        .add_service(group_peer)
-        .add_service(transaction_peer)
         .add_service(transactional_producer)
 }
 
-/// The other services. Because this function is generic, tonic's code for their many calls is compiled in
+/// The other services. Because this function is inlined, tonic's code for their many calls is compiled in
 /// `vltava-broker`, at a cheaper optimization level.
-fn admin_routes(services: Services, health: HealthServer<impl Health>) -> Routes {
+#[inline]
+fn admin_routes(services: Services) -> NamedRoutes {
     let Services { state, groups: group_coordinators, queues, schedules, transactions, .. } =
         services.clone();
     let group_admin = GroupAdminServer::new(GroupService::new(queues.clone()))
@@ -172,11 +231,7 @@ fn admin_routes(services: Services, health: HealthServer<impl Health>) -> Routes
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let scheduled_delivery = ScheduledDeliveryServer::new(ScheduleService(schedules.clone()))
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let schemas = SchemaRegistryService(services.schema_registry.clone());
-    let schema_registry = SchemaRegistryServer::new(schemas.clone())
-        .max_decoding_message_size(SCHEMA_REQUEST_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let schema_peer = SchemaRegistryPeerServer::new(schemas)
+    let schema_registry = SchemaRegistryServer::new(SchemaRegistryService(services.schema_registry.clone()))
         .max_decoding_message_size(SCHEMA_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let transaction_admin = TransactionAdminServer::new(TransactionService::new(transactions))
@@ -196,9 +251,6 @@ fn admin_routes(services: Services, health: HealthServer<impl Health>) -> Routes
     let mirror_admin = MirrorAdminServer::new(MirrorService(services.mirror_control.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let mirror_peer = MirrorPeerServer::new(MirrorService(services.mirror_control.clone()))
-        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let store_admin = StoreAdminServer::new(StoreAdminService(state.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -211,17 +263,15 @@ fn admin_routes(services: Services, health: HealthServer<impl Health>) -> Routes
     let older_reflection = LazyService::new(|| {
         descriptors().build_v1alpha().expect("the descriptors are compiled into this binary")
     });
-    Routes::new(health)
+    NamedRoutes::default()
         .add_service(reflection)
         .add_service(older_reflection)
         .add_service(dead_letters)
         .add_service(scheduled_delivery)
         .add_service(schema_registry)
-        .add_service(schema_peer)
         .add_service(admin)
         .add_service(store_admin)
         .add_service(mirror_admin)
-        .add_service(mirror_peer)
         .add_service(access)
         .add_service(activity)
         .add_service(condition)

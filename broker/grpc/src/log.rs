@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -24,15 +25,18 @@ use vltava_proto::v1::{
     ListOffsetsResponse, MetadataRequest, MetadataResponse, ProduceRequest, ProduceResponse, SearchRequest,
     SearchResponse,
 };
-use vltava_transport::ResponseGuards;
+use vltava_transport::{StallHandler, StallVerdict};
 
 use super::message_memory::MessageMemory;
-use super::{await_metadata, caller_of, consume, fetch, metadata, offsets, produce, relay};
+use super::{await_metadata, budgeted, caller_of, consume, fetch, metadata, offsets, produce, relay};
 
 /// The response header of an Append whose batch the log already had.
 pub const DUPLICATE_HEADER: &str = "vltava-duplicate";
 /// The request header of a Fetch whose `max_bytes` also applies to the first batch.
 pub const STRICT_LIMIT_HEADER: &str = "vltava-strict-limit";
+
+/// How long a producer that reads no responses keeps the memory of its requests while that memory is short.
+const PRODUCE_STALL_MAX: Duration = Duration::from_secs(30);
 
 pub type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
@@ -52,13 +56,6 @@ impl LogService {
             searches: Searches::default(),
         }
     }
-}
-
-/// A response whose messages hold memory permits until they are sent.
-pub fn with_guards<T>(guards: ResponseGuards, message: T) -> Response<T> {
-    let mut response = Response::new(message);
-    response.extensions_mut().insert(guards);
-    response
 }
 
 #[tonic::async_trait]
@@ -82,7 +79,18 @@ impl Log for LogService {
                 async move { Ok(in_flight?.response(&state).await) }
             },
         );
-        Ok(Response::new(Box::pin(responses)))
+        let mut response = Response::new(Box::pin(responses) as Self::ProduceStream);
+        let state = self.state.clone();
+        response.extensions_mut().insert(StallHandler::new(move |stall| {
+            if stall < PRODUCE_STALL_MAX || !state.memory.is_short_for_grpc_records() {
+                return StallVerdict::Wait;
+            }
+            tracing::warn!(
+                "a gRPC produce stream was reset, because memory is short and its client reads no responses"
+            );
+            StallVerdict::Reset
+        }));
+        Ok(response)
     }
 
     async fn append(&self, request: Request<ProduceRequest>) -> Result<Response<ProduceResponse>, Status> {
@@ -108,12 +116,8 @@ impl Log for LogService {
             .await;
         let (fetched, permit) =
             fetch::fetch(&self.state, &caller, request).await.map_err(status::from_refusal)?;
-        let guards = ResponseGuards::default();
-        guards.attach(permit);
-        Ok(with_guards(
-            guards,
-            if is_strict { fetch::omit_oversized(fetched, offset, max_bytes) } else { fetched },
-        ))
+        let fetched = if is_strict { fetch::omit_oversized(fetched, offset, max_bytes) } else { fetched };
+        Ok(budgeted::unary(fetched, permit))
     }
 
     async fn consume(
@@ -121,24 +125,17 @@ impl Log for LogService {
         request: Request<Streaming<ConsumeRequest>>,
     ) -> Result<Response<Self::ConsumeStream>, Status> {
         let caller = caller_of(&request);
-        let responses = consume::serve(self.state.clone(), caller, request.into_inner()).await?;
-        let guards = ResponseGuards::default();
-        let stream_guards = guards.clone();
-        let responses = ReceiverStream::new(responses).map(move |budgeted| {
-            let (response, permit) = budgeted?;
-            stream_guards.attach(permit);
-            Ok(response)
-        });
-        Ok(with_guards(guards, Box::pin(responses) as Self::ConsumeStream))
+        let memory = budgeted::memory(&self.state.memory, &caller);
+        let responses =
+            consume::serve(self.state.clone(), caller, memory.clone(), request.into_inner()).await?;
+        Ok(budgeted::stream_with_encoder(memory, ReceiverStream::new(responses), fetch::encode))
     }
 
     async fn search(&self, request: Request<SearchRequest>) -> Result<Response<SearchResponse>, Status> {
         let caller = caller_of(&request);
         let searched = super::search::search((&self.state, &self.searches), &caller, request.into_inner());
         let (found, permit) = searched.await.map_err(status::from_refusal)?;
-        let guards = ResponseGuards::default();
-        guards.attach(permit);
-        Ok(with_guards(guards, found))
+        Ok(budgeted::unary(found, Some(permit)))
     }
 
     async fn list_offsets(

@@ -4,19 +4,28 @@
 use std::future::pending;
 
 use tokio::time::Instant;
-use tonic::Status;
+use tonic::{Code, Status};
 use vltava_broker_core::requests::Caller;
 use vltava_model::ErrorCode;
 use vltava_proto::status;
 use vltava_proto::v1::ErrorAction;
 
+const EXPIRED: &str = "the token or session that authenticated this stream has expired: authenticate again";
+
 /// The error for an expired login.
 fn expired_status() -> Status {
-    let message = "the token or session that authenticated this stream has expired: authenticate again";
-    let mut detail = status::detail(ErrorCode::SaslAuthenticationFailed, message);
+    let mut detail = status::detail(ErrorCode::SaslAuthenticationFailed, EXPIRED);
     // Unlike after a wrong password, the next login may succeed.
     detail.action = ErrorAction::Retry.into();
     status::from_detail(detail)
+}
+
+/// The same for clients that look only at the gRPC code. Invalid credentials then fail their next call.
+fn unavailable_status() -> Status {
+    // With any gRPC code but `UNAUTHENTICATED`, released Rust clients decide by the error code whether to retry.
+    let mut detail = status::detail(ErrorCode::NetworkException, EXPIRED);
+    detail.action = ErrorAction::Retry.into();
+    status::with_code(Code::Unavailable, detail)
 }
 
 /// The error that ends a stream whose user was deleted.
@@ -36,6 +45,15 @@ pub fn check(caller: &Caller) -> Result<(), Status> {
 
 /// Waits until the caller's login ends, which may be never. Returns the error of [`check`].
 pub async fn end(caller: &Caller) -> Status {
+    end_with(caller, expired_status).await
+}
+
+/// Like [`end`] for `PubSub` and `Queue`, whose temporary errors are all `UNAVAILABLE`.
+pub async fn end_as_unavailable(caller: &Caller) -> Status {
+    end_with(caller, unavailable_status).await
+}
+
+async fn end_with(caller: &Caller, on_expiry: fn() -> Status) -> Status {
     let expired = async {
         match caller.expires {
             Some(at) => tokio::time::sleep_until(at).await,
@@ -43,7 +61,7 @@ pub async fn end(caller: &Caller) -> Status {
         }
     };
     tokio::select! {
-        () = expired => expired_status(),
+        () = expired => on_expiry(),
         () = caller.user_deleted() => deleted_status(),
     }
 }

@@ -29,6 +29,7 @@ use vltava_threads::lock;
 use vltava_transport::{MessageSplitBody, PeerInfo};
 
 use super::connection_shares::ConnectionShares;
+use super::gzip::{self, CompressedBody, GzipBudget, GzipOptions};
 use super::quotas;
 
 const PRODUCE: &str = "/vltava.v1.Log/Produce";
@@ -42,13 +43,18 @@ const SMALL_MESSAGE_BYTES: usize = 32 << 10;
 /// How long a message that has not arrived completely keeps its memory.
 const ARRIVAL_TIME_MAX: Duration = Duration::from_millis(250);
 
+/// Whether the requests of a call have [`MessageMemory`].
+pub fn carries_records(path: &str) -> bool {
+    [PRODUCE, APPEND, PUBLISH, PUBLISH_STREAM].contains(&path)
+}
+
 /// Passes what was done for the newest message from a request's body to its handler.
 #[derive(Clone, Default)]
 pub struct MessageMemory(Arc<Mutex<Reservation>>);
 
 #[derive(Default)]
 struct Reservation {
-    body: Weak<Mutex<ReservingBody>>,
+    body: Weak<Mutex<LimitedBody>>,
     permit: Option<MemoryPermit>,
     is_quota_applied: bool,
     is_relayed: bool,
@@ -63,7 +69,7 @@ impl MessageMemory {
     fn for_call(path: &str) -> Option<Self> {
         let is_relayed = [PUBLISH, PUBLISH_STREAM].contains(&path);
         let reservation = Reservation { is_relayed, ..Reservation::default() };
-        (is_relayed || [PRODUCE, APPEND].contains(&path)).then(|| Self(Arc::new(Mutex::new(reservation))))
+        carries_records(path).then(|| Self(Arc::new(Mutex::new(reservation))))
     }
 
     fn budget<'a>(&self, state: &'a BrokerState) -> &'a RequestMemory {
@@ -115,6 +121,27 @@ impl MessageMemory {
     }
 }
 
+/// Exchanges the permit of a compressed message for one of its real size.
+struct DecompressionBudget {
+    memory: MessageMemory,
+    state: Arc<BrokerState>,
+    appender: Option<Caller>,
+}
+
+#[tonic::async_trait]
+impl GzipBudget for DecompressionBudget {
+    async fn reserve(&mut self, bytes: usize) -> Option<MemoryPermit> {
+        // Holders that wait for more could deadlock.
+        self.memory.release();
+        if let Some(caller) = &self.appender {
+            self.memory.apply_quota(caller, bytes).await;
+        }
+        let permit = self.memory.budget(&self.state).acquire_for_grpc_records(bytes).await;
+        lock(&self.memory.0).permit = Some(permit);
+        None
+    }
+}
+
 /// A service whose produce requests have [`MessageMemory`] in their extensions.
 #[derive(Clone)]
 pub struct WithMessageMemory<S> {
@@ -144,32 +171,48 @@ where
     fn call(&mut self, mut request: http::Request<tonic::body::Body>) -> Self::Future {
         let path = request.uri().path();
         let memory = MessageMemory::for_call(path);
-        let appender = request.extensions().get().filter(|_| [APPEND, PUBLISH].contains(&path)).cloned();
+        let is_unary = [APPEND, PUBLISH].contains(&path);
+        let appender: Option<Caller> = request.extensions().get().filter(|_| is_unary).cloned();
+        let is_compressed = request.extensions().get::<CompressedBody>().is_some();
         let client = request.extensions().get().and_then(PeerInfo::address);
         if let Some(memory) = &memory {
             request.extensions_mut().insert(memory.clone());
         }
-        self.service.call(request.map(|body| {
-            SharedBody::new(ReservingBody {
+        let request = request.map(|body| {
+            let mut body = tonic::body::Body::new(ReservingBody {
                 body: MessageSplitBody::new(body),
                 state: self.state.clone(),
                 shares: self.shares.clone(),
                 client,
-                memory,
-                appender,
+                memory: memory.clone(),
+                // Quotas count the decompressed size.
+                appender: appender.clone().filter(|_| !is_compressed),
                 message_bytes_max: self.message_bytes_max,
                 stage: Stage::Unreserved,
-            })
-        }))
+            });
+            if is_compressed && let Some(memory) = memory.clone() {
+                let budget = Box::new(DecompressionBudget { memory, state: self.state.clone(), appender });
+                body = gzip::decompress(
+                    body,
+                    GzipOptions { budget, message_bytes_max: self.message_bytes_max, is_unary },
+                );
+            }
+            SharedBody::new(LimitedBody { body, message_bytes_max: self.message_bytes_max }, memory.as_ref())
+        });
+        self.service.call(request)
     }
 }
 
 /// A body that can outlive its decoder: see [`MessageMemory::release_buffer`].
-pub struct SharedBody(Arc<Mutex<ReservingBody>>);
+pub struct SharedBody(Arc<Mutex<LimitedBody>>);
+
+struct LimitedBody {
+    body: tonic::body::Body,
+    message_bytes_max: usize,
+}
 
 impl SharedBody {
-    fn new(body: ReservingBody) -> Self {
-        let memory = body.memory.clone();
+    fn new(body: LimitedBody, memory: Option<&MessageMemory>) -> Self {
         let body = Arc::new(Mutex::new(body));
         if let Some(memory) = memory {
             lock(&memory.0).body = Arc::downgrade(&body);
@@ -191,8 +234,8 @@ impl Body for SharedBody {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let mut body = lock(&self.0);
-        Pin::new(&mut *body).poll_frame(context)
+        let mut limited = lock(&self.0);
+        Pin::new(&mut limited.body).poll_frame(context)
     }
 }
 
@@ -337,7 +380,7 @@ mod tests {
             sent.extend(message);
         }
         let memory = MessageMemory::default();
-        let body = SharedBody::new(ReservingBody {
+        let body = tonic::body::Body::new(ReservingBody {
             body: MessageSplitBody::new(tonic::body::Body::new(Stalling(Some(sent.into())))),
             state: Arc::new(state),
             memory: Some(memory.clone()),
@@ -347,6 +390,7 @@ mod tests {
             message_bytes_max: usize::MAX,
             stage: Stage::Unreserved,
         });
+        let body = SharedBody::new(LimitedBody { body, message_bytes_max: usize::MAX }, Some(&memory));
         let mut inbound = body.into_messages::<Bytes>();
         for value in values {
             let reading = tokio::time::timeout(Duration::from_secs(60), inbound.message());

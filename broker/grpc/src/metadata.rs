@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use tokio::sync::mpsc;
 use tonic::Status;
+use vltava_broker_core::channel::GRPC;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
 use vltava_broker_core::state::BrokerState;
-use vltava_metadata::{Image, PartitionImage, TopicImage};
+use vltava_metadata::{BrokerImage, Image, PartitionImage, TopicImage};
 use vltava_model::{ErrorCode, MetadataOffset, NodeId, PartitionIndex, Refusal};
 use vltava_proto::status;
-use vltava_proto::v1::{BrokerMetadata, MetadataRequest, MetadataResponse, PartitionMetadata, TopicMetadata};
+use vltava_proto::v1::{
+    BrokerMetadata, Endpoint, MetadataRequest, MetadataResponse, PartitionMetadata, TopicMetadata,
+};
 
 use super::login;
 
@@ -43,20 +46,22 @@ pub fn build_response(
     Ok(MetadataResponse {
         cluster_id: state.cluster_id().to_wire(),
         controller_id: state.controller.node().map(NodeId::get),
-        brokers: brokers(&image),
+        brokers: brokers(state, &image, caller),
         topics,
         metadata_offset: image.offset().get(),
         stale_ms: state.controller.lost_for().map(|lost| u64::try_from(lost.as_millis()).unwrap_or(u64::MAX)),
     })
 }
 
-/// All registered brokers.
-pub fn brokers(image: &Image) -> Vec<BrokerMetadata> {
+/// All registered brokers, with the addresses for the caller's listener.
+pub fn brokers(state: &BrokerState, image: &Image, caller: &Caller) -> Vec<BrokerMetadata> {
+    let is_client_listener = state.options.client_grpc_listeners.iter().any(|it| **it == *caller.listener);
+    let listener: &str = if is_client_listener { &caller.listener } else { GRPC };
     image
         .brokers()
         .map(|broker| BrokerMetadata {
             node_id: broker.node_id.get(),
-            endpoints: broker.endpoints.iter().map(|endpoint| endpoint.to_proto()).collect(),
+            endpoints: endpoints(broker, listener),
             rack: broker.rack.clone(),
             state: broker.state.to_proto().into(),
             broker_epoch: broker.broker_epoch.get(),
@@ -64,6 +69,20 @@ pub fn brokers(image: &Image) -> Vec<BrokerMetadata> {
             is_drained: image.broker_config(broker.node_id).is_drained,
         })
         .collect()
+}
+
+/// Clients of all releases connect to the endpoint named `GRPC`, so that one gets the address of `listener`. It is
+/// left out for a broker that lacks the listener.
+fn endpoints(broker: &BrokerImage, listener: &str) -> Vec<Endpoint> {
+    let endpoints = broker.endpoints.iter().filter_map(|endpoint| {
+        let source = if endpoint.listener == GRPC { broker.endpoint(listener)? } else { endpoint };
+        Some(Endpoint {
+            listener: endpoint.listener.clone(),
+            host: source.host.clone(),
+            port: source.port.into(),
+        })
+    });
+    endpoints.collect()
 }
 
 /// All topics that the caller may describe.

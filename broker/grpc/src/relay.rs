@@ -6,10 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 use vltava_access::grpc::{on_behalf, original_caller};
-use vltava_broker_core::peers::{self, RelaySlot};
+use vltava_broker_core::peers::{Reply, Route, Slot};
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, may, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::TopicImage;
@@ -22,40 +21,27 @@ use crate::await_metadata;
 /// How long a broker may take to accept a stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Makes a unary call. Fails with the broker's own error, or with `BROKER_NOT_AVAILABLE` if it does not respond.
-pub async fn call<T, F: Future<Output = Result<Response<T>, Status>>>(
-    state: &BrokerState,
-    node: NodeId,
-    timeout: Duration,
-    call: impl FnOnce(Channel) -> F,
-) -> Result<Response<T>, Refusal> {
-    let slot = state.peers.relay_slot(node)?;
-    // Boxed, so that the many callers that wait for something else stay small.
-    peers::await_response(node, timeout, Box::pin(call(slot.channel()))).await
-}
-
 /// The responses of a stream to a broker, which may be this one.
 pub struct RelayedStream<T> {
     pub node: NodeId,
     responses: Streaming<T>,
-    _slot: RelaySlot,
+    slot: Slot,
 }
 
 impl<T> RelayedStream<T> {
     pub async fn open<F: Future<Output = Result<Response<Streaming<T>>, Status>>>(
         state: &BrokerState,
         node: NodeId,
-        call: impl FnOnce(Channel) -> F,
+        call: impl FnOnce(Route) -> F,
     ) -> Result<Self, Refusal> {
-        let slot = state.peers.relay_slot(node)?;
-        let responses = peers::await_response(node, OPEN_TIMEOUT, call(slot.channel())).await?.into_inner();
-        Ok(Self { node, responses, _slot: slot })
+        let Reply { response, slot } = state.peers.relay(node, OPEN_TIMEOUT, call).await?;
+        Ok(Self { node, responses: response.into_inner(), slot })
     }
 
     /// Fails at the end of the stream, too. It is cancel safe.
     pub async fn receive(&mut self) -> Result<T, Refusal> {
         let node = self.node;
-        let response = self.responses.message().await.map_err(|status| peers::refusal_of(node, &status))?;
+        let response = self.responses.message().await.map_err(|status| self.slot.report(&status))?;
         response.ok_or_else(|| {
             Refusal::new(ErrorCode::NetworkException, format!("the stream to broker {node} has ended"))
         })

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use prost::Message;
-use vltava_broker_core::request_memory::{self, MemoryPermit};
+use vltava_broker_core::request_memory::ResponsePermit;
 use vltava_broker_core::requests::search::{READ_BYTES_MAX, Search, Searches};
 use vltava_broker_core::requests::{Caller, Operation, target};
 use vltava_broker_core::state::BrokerState;
@@ -13,14 +13,14 @@ use vltava_model::batch::TimestampType;
 use vltava_model::{ErrorCode, Offset, PartitionIndex, Refusal};
 use vltava_proto::v1::{SearchRequest, SearchResponse};
 
-use super::{await_metadata, fetch, quotas, topic_ref};
+use super::{await_metadata, budgeted, fetch, quotas, topic_ref};
 
 /// With its share of the memory of all clients, held until it is sent.
 pub async fn search(
     (state, searches): (&Arc<BrokerState>, &Searches),
     caller: &Caller,
     request: SearchRequest,
-) -> Result<(SearchResponse, Option<MemoryPermit>), Refusal> {
+) -> Result<(SearchResponse, ResponsePermit), Refusal> {
     await_metadata(state, caller, &request.topic_id, &request.topic, Some(request.partition)).await;
     quotas::wait(caller, QuotaKey::ConsumerByteRate).await;
     let topic = topic_ref(&request.topic_id, &request.topic)?;
@@ -41,10 +41,9 @@ pub async fn search(
         hits_max: request.max_hits.map_or(usize::MAX, |hits| hits as usize),
         read_bytes_max: quotas::limit_to_burst(caller, READ_BYTES_MAX),
     };
-    let mut permit = None;
-    let grant = || state.memory.take_for_records(fetch::max_bytes(request.max_bytes), &mut permit);
-    let response = searches.run(state, search, grant).await?;
+    let permit = budgeted::memory(&state.memory, caller).acquire(fetch::max_bytes(request.max_bytes)).await;
+    let response = searches.run(state, search, || permit.bytes()).await?;
     quotas::record_bytes(caller, QuotaKey::ConsumerByteRate, response.read_bytes as usize);
-    let permit = request_memory::shrink(permit, response.encoded_len());
+    let permit = permit.resized(response.encoded_len());
     Ok((response, permit))
 }

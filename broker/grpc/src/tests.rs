@@ -4,12 +4,16 @@
 //! |---|---|
 //! | `authorisation` | the permissions of each call, and that a refused one changes nothing |
 //! | `budget` | the memory that requests and responses take of the budget of all clients |
+//! | `detour` | calls that are passed on to another broker |
+//! | `listeners` | the addresses, services and health checks of each listener |
 //! | `patterns` | subscriptions by regular expression |
 //! | `pubsub` | publishing and subscribing |
 //! | `streams` | when streams end, and their quotas |
 
 mod authorisation;
 mod budget;
+mod detour;
+mod listeners;
 mod patterns;
 mod pubsub;
 mod streams;
@@ -54,12 +58,15 @@ use vltava_security::sasl::scram;
 use vltava_storage::MemoryStorage;
 use vltava_transport::{ConnectionLimits, Dialer, Listener};
 
-use crate::listener;
+use crate::listener::GrpcListeners;
 
 /// The only client topic, the group that has read it, and a producer's transactional id.
 const ORDERS: &str = "orders";
 const WORKERS: &str = "workers";
 const PAYER: &str = "payer";
+
+/// The name of a listener that is only for clients.
+const EXTERNAL: &str = "EXTERNAL";
 
 /// A deleted topic that can be restored.
 const GONE: &str = "gone";
@@ -97,7 +104,11 @@ impl Broker {
         let directories = Arc::new(testing::open(&storage));
         directories.replay_done();
         let listener_access = ListenerAccess { access: Access::new(settings), ..ListenerAccess::open(GRPC) };
-        let options = BrokerOptions { listener_access, ..testing::options(&storage) };
+        let options = BrokerOptions {
+            listener_access,
+            client_grpc_listeners: vec![EXTERNAL.to_owned()],
+            ..testing::options(&storage)
+        };
         let state = Arc::new(BrokerState::new(options, directories).unwrap());
         let logs = lead_topics(&state).await;
         let mut tasks = JoinSet::new();
@@ -119,10 +130,10 @@ impl Broker {
         let committed = state.image().offset();
         state.controller.set(Some(ControllerTarget { node: NodeId::new(2), channel, committed }));
         testing::serve_clients(&state);
-        let own = services.clone();
+        let listeners = GrpcListeners::new(services.clone());
         let address = serve(&mut tasks, |listener| async move {
-            let (_, health) = tonic_health::server::health_reporter();
-            listener::serve(own, listener, health, pending()).await;
+            let serving = listeners.serve(listener, Box::pin(pending()));
+            serving.await;
             Ok(())
         });
         let address = address.await;

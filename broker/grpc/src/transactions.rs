@@ -13,8 +13,8 @@ mod producer;
 
 use std::sync::Arc;
 
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
 use vltava_broker_services::transactions::requests::{self, TransactionJoin};
 use vltava_broker_services::transactions::{TransactionCoordinators, admission, marker_messages, markers};
@@ -22,7 +22,6 @@ use vltava_coordinator::OffsetKey;
 use vltava_coordinator::transactions::Producer;
 use vltava_model::{ErrorCode, NodeId, PartitionIndex, ProducerId};
 use vltava_proto::status;
-use vltava_proto::v1::transaction_peer_client::TransactionPeerClient;
 use vltava_proto::v1::transaction_peer_server::TransactionPeer;
 use vltava_proto::v1::{
     AnnouncePartitionsRequest, AnnouncePartitionsResponse, EndTransactionRequest, EndTransactionResponse,
@@ -42,16 +41,13 @@ impl TransactionService {
         Self { transactions }
     }
 
-    /// Passes a request on to a broker that its sender cannot reach.
-    async fn relay<T, F>(
-        &self,
-        node: u32,
-        call: impl FnOnce(TransactionPeerClient<Channel>) -> F,
-    ) -> Result<Response<T>, Status>
+    /// Passes a request on to a broker that its sender cannot reach. It takes no further detour, which could loop.
+    async fn relay<T, F>(&self, node: u32, call: impl FnOnce(Route) -> F) -> Result<Response<T>, Status>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let response = producer::forward(&self.transactions.state, NodeId::new(node), call).await;
+        let peers = &self.transactions.state.peers;
+        let response = peers.request_directly(NodeId::new(node), producer::FORWARD_TIMEOUT, call).await;
         response.map(Response::new).map_err(status::from_refusal)
     }
 }
@@ -82,7 +78,8 @@ impl TransactionPeer for TransactionService {
             .map_err(status::from_refusal)?;
         let mut request = request.into_inner();
         if let Some(node) = request.relay_to.take() {
-            return self.relay(node, async |mut peer| peer.end_transaction(request).await).await;
+            let call = async |route: Route| route.transaction_peer().end_transaction(request).await;
+            return self.relay(node, call).await;
         }
         let (end, partitions) = marker_messages::decode(&request)
             .ok_or_else(|| status::status(ErrorCode::InvalidRequest, "a topic id or an epoch is invalid"))?;
@@ -99,7 +96,8 @@ impl TransactionPeer for TransactionService {
             .map_err(status::from_refusal)?;
         let mut request = request.into_inner();
         if let Some(node) = request.relay_to.take() {
-            return self.relay(node, async |mut peer| peer.join_transaction(request).await).await;
+            let call = async |route: Route| route.transaction_peer().join_transaction(request).await;
+            return self.relay(node, call).await;
         }
         let join = TransactionJoin {
             producer: parse_producer(request.producer_id, request.producer_epoch)?,

@@ -31,7 +31,7 @@ pub async fn describe(context: &Context, request: DescribeClusterRequest) -> Des
             ..DescribeClusterResponse::default()
         };
     }
-    let listener: &str = if is_grpc { GRPC } else { &context.caller.listener };
+    let listener: &str = if is_grpc { grpc_listener(context) } else { &context.caller.listener };
     let image = context.state.image();
     let brokers = image.brokers().filter(|broker| request.include_fenced_brokers || !is_fenced(broker.state));
     let brokers = brokers.filter_map(|broker| {
@@ -54,6 +54,13 @@ pub async fn describe(context: &Context, request: DescribeClusterRequest) -> Des
         },
         ..DescribeClusterResponse::default()
     }
+}
+
+/// The gRPC listener for clients of the Kafka listener `NAME`: `GRPC_NAME` if there is one, and otherwise `GRPC`.
+fn grpc_listener(context: &Context) -> &str {
+    let paired = format!("{GRPC}_{}", context.caller.listener);
+    let listeners = &context.state.options.client_grpc_listeners;
+    listeners.iter().find(|name| **name == paired).map_or(GRPC, String::as_str)
 }
 
 fn is_fenced(state: BrokerState) -> bool {

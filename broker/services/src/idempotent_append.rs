@@ -12,13 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::append::{self, Append, Scheduling};
 use vltava_broker_core::requests::{TopicRef, target};
 use vltava_broker_core::shard::command::Acks;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::{ErrorCode, Refusal, TopicPartition};
 use vltava_proto::v1::AppendCopiesRequest;
-use vltava_proto::v1::schedule_peer_client::SchedulePeerClient;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -38,7 +38,7 @@ pub async fn append(
     let is_unscheduled = scheduling == Scheduling::Skip;
     let request =
         AppendCopiesRequest { topic_id, partition: partition.partition.get(), batch, is_unscheduled };
-    let call = async |channel| SchedulePeerClient::new(channel).append_copies(request).await;
+    let call = async |route: Route| route.schedule_peer().append_copies(request).await;
     target::while_leader(state, partition, leader, state.peers.request(leader, 2 * TIMEOUT, call))
         .await
         .map(drop)

@@ -4,15 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
 use vltava_broker_core::configs;
 use vltava_broker_core::controller_client::controller_channel::CONTROLLER_TIMEOUT;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation, Resource, admin, authorise, may};
+use vltava_broker_core::retry::Retry;
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::GroupId;
 use vltava_metadata::{ConfigTarget, TopicImage};
-use vltava_model::{Backoff, ErrorCode, Refusal};
-use vltava_proto::v1::group_admin_client::GroupAdminClient;
+use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::v1::{CreatePartitionsRequest, CreatePartitionsResponse, DescribeGroupRequest};
 
 use crate::groups::requests as groups;
@@ -21,7 +21,6 @@ use crate::services::Services;
 
 /// How long to wait for leaders and coordinators that are starting or catching up.
 const TIMEOUT: Duration = Duration::from_secs(5);
-const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(500));
 const OVERRIDE: &str =
     "If no record depends on its key's partition, set unsafe.partition.growth.enable=true on the topic";
 
@@ -37,34 +36,30 @@ pub async fn create_partitions(
     authorise(caller, Operation::Alter, &Resource::Topic(&request.topic))?;
     // Another broker may just have created the topic or changed its configs.
     await_current_metadata(state).await?;
-    let deadline = tokio::time::Instant::now() + TIMEOUT;
-    let mut backoff = RETRY_BACKOFF;
+    let mut retry = Retry::within(TIMEOUT);
     while let Err(refusal) = check(services, caller, &request).await {
         if refusal.code == ErrorCode::PolicyViolation {
             return Err(Refusal::new(refusal.code, format!("{}. {OVERRIDE}", refusal.message)));
         }
-        if tokio::time::Instant::now() >= deadline {
+        if !retry.pause().await {
             let message = format!(
                 "can't check whether partitions can be added safely: {}. {OVERRIDE}",
                 refusal.message
             );
             return Err(Refusal::new(ErrorCode::LeaderNotAvailable, message));
         }
-        tokio::time::sleep(backoff.next_delay()).await;
     }
     admin::create_partitions(state, caller, request).await
 }
 
 async fn await_current_metadata(state: &BrokerState) -> Result<(), Refusal> {
-    let deadline = tokio::time::Instant::now() + CONTROLLER_TIMEOUT;
-    let mut backoff = RETRY_BACKOFF;
+    let mut retry = Retry::within(CONTROLLER_TIMEOUT);
     while !state.read_index.catch_up().await {
-        if tokio::time::Instant::now() >= deadline {
+        if !retry.pause().await {
             let message = "this broker can't confirm its metadata with an active controller: see `vltava quorum \
                            describe`, then try again";
             return Err(Refusal::new(ErrorCode::BrokerNotAvailable, message));
         }
-        tokio::time::sleep(backoff.next_delay()).await;
     }
     Ok(())
 }
@@ -153,9 +148,8 @@ async fn check_key_order(
 async fn lag(state: &BrokerState, group: &GroupId, topic: &str) -> Result<u64, ErrorCode> {
     let coordinator =
         groups::coordinator(state, &Caller::node(), group).await.map_err(|refusal| refusal.code)?;
-    let call = async |channel| {
-        let mut admin = GroupAdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        admin.describe_group(DescribeGroupRequest { group_id: group.to_string() }).await
+    let call = async |route: Route| {
+        route.group_admin().describe_group(DescribeGroupRequest { group_id: group.to_string() }).await
     };
     let described = state.peers.request(coordinator, TIMEOUT, call).await.map_err(|refusal| refusal.code)?;
     // A partition that is assigned but not fetched yet has no position, so all its records may be unfinished.

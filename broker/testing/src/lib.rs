@@ -73,6 +73,7 @@ pub fn options(storage: &MemoryStorage) -> BrokerOptions {
         log_dirs: vec![DIR.into()],
         unmounted_dirs: Vec::new(),
         advertised: Vec::new(),
+        client_grpc_listeners: Vec::new(),
         controllers: Vec::new(),
         shards: 1,
         shard_queue: 64,

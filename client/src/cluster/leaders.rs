@@ -56,7 +56,13 @@ impl Client {
                 ClientError::new(ErrorCode::LeaderNotAvailable, message)
             };
             let node = NodeId::new(found.leader.ok_or_else(no_leader)?);
-            let address = cache.brokers.get(&node).cloned().ok_or_else(no_leader)?;
+            let address = cache.brokers.get(&node).cloned().ok_or_else(|| {
+                let message = format!(
+                    "broker {node}, which leads {name}-{partition}, has no known address: check that it has the \
+                     listener that this client uses"
+                );
+                ClientError::new(ErrorCode::LeaderNotAvailable, message)
+            })?;
             (node, LeaderEpoch::new(found.leader_epoch), address)
         };
         Ok(Leader { node, epoch, client: self.secured_log(&address)?, address })

@@ -40,7 +40,7 @@ pub struct EncodedBody<B> {
 }
 
 /// Adds gRPC's prefix to a message, without copying its large pieces. Returns at least one frame.
-fn into_frames(pieces: Vec<Bytes>) -> Vec<Bytes> {
+pub(crate) fn into_frames(pieces: Vec<Bytes>) -> Vec<Bytes> {
     let length: usize = pieces.iter().map(Bytes::len).sum();
     let length = u32::try_from(length).expect("a message is smaller than 4 GiB");
     let uncompressed = [0];

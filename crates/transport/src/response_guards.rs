@@ -3,10 +3,11 @@
 //! A message is dropped as soon as it is encoded, but its bytes may wait for the client as long as the
 //! connection lasts. So the guard is attached to the bytes.
 
+use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
@@ -14,22 +15,50 @@ use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 use vltava_model::locking::MutexExt;
 
+use crate::encoded_responses::into_frames;
+
 type Guard = Box<dyn Send>;
 
 /// The guards of a response's messages that are not encoded yet. Belongs into the extensions of the response.
 #[derive(Clone, Default)]
-pub struct ResponseGuards(Arc<Mutex<Vec<Guard>>>);
+pub struct ResponseGuards(Arc<Mutex<Unsent>>);
+
+#[derive(Default)]
+struct Unsent {
+    guards: Vec<Guard>,
+    /// From [`ResponseGuards::send_encoded`].
+    frames: VecDeque<Bytes>,
+}
 
 impl ResponseGuards {
     /// Attaches a guard to the next message that is encoded. It is dropped when the bytes were sent, or never
     /// will be.
     pub fn attach(&self, guard: impl Send + 'static) {
-        self.lock().push(Box::new(guard));
+        self.lock().guards.push(Box::new(guard));
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<Guard>> {
+    /// Sends the concatenation of `pieces` as the next message, around tonic's encoder. That encoder keeps the buffer
+    /// of its last message for as long as the stream is idle, where no guard accounts for it.
+    ///
+    /// The response's stream calls this while it is polled, and must then return `Pending`. It is polled again
+    /// without a wakeup.
+    pub fn send_encoded(&self, pieces: Vec<Bytes>, guard: impl Send + 'static) {
+        let mut frames = into_frames(pieces);
+        let last = frames.pop().map(|bytes| with_guards(bytes, vec![Box::new(guard) as Guard]));
+        self.lock().frames.extend(frames.into_iter().chain(last));
+    }
+
+    fn next_frame(&self) -> Option<Frame<Bytes>> {
+        self.lock().frames.pop_front().map(Frame::data)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Unsent> {
         self.0.locked()
     }
+}
+
+fn with_guards(bytes: Bytes, guards: Vec<Guard>) -> Bytes {
+    if guards.is_empty() { bytes } else { Bytes::from_owner(GuardedBytes { bytes, _guards: guards }) }
 }
 
 /// Bytes with their guards.
@@ -58,14 +87,19 @@ impl<B: Body<Data = Bytes> + Unpin> Body for GuardedBody<B> {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-        let pending = self.guards.as_ref().map(|guards| std::mem::take(&mut *guards.lock()));
-        Poll::Ready(match (frame, pending) {
-            (Some(Ok(frame)), Some(pending)) if !pending.is_empty() => {
-                Some(Ok(frame.map_data(|bytes| Bytes::from_owner(GuardedBytes { bytes, _guards: pending }))))
+        let Self { body, guards } = &mut *self;
+        let Some(guards) = guards else { return Pin::new(body).poll_frame(context) };
+        if let Some(frame) = guards.next_frame() {
+            return Poll::Ready(Some(Ok(frame)));
+        }
+        match Pin::new(body).poll_frame(context) {
+            Poll::Ready(Some(Ok(frame))) => {
+                let attached = std::mem::take(&mut guards.lock().guards);
+                Poll::Ready(Some(Ok(frame.map_data(|bytes| with_guards(bytes, attached)))))
             }
-            (frame, _) => frame,
-        })
+            Poll::Ready(end) => Poll::Ready(end),
+            Poll::Pending => guards.next_frame().map_or(Poll::Pending, |frame| Poll::Ready(Some(Ok(frame)))),
+        }
     }
 
     fn is_end_stream(&self) -> bool {
@@ -110,7 +144,6 @@ where
 
 #[cfg(test)]
 mod tests {
-    use std::collections::VecDeque;
     use std::convert::Infallible;
 
     use super::*;
@@ -150,6 +183,23 @@ mod tests {
         drop((second, _sent));
         assert_eq!(Arc::strong_count(&permit), 2, "some of it waits for the client");
         drop(first);
+        assert_eq!(Arc::strong_count(&permit), 1);
+    }
+
+    #[test]
+    fn an_encoded_message_is_sent_before_later_ones_and_keeps_its_guard() {
+        let permit = Arc::new(());
+        let guards = ResponseGuards::default();
+        let mut body = GuardedBody { body: Encoder([&b"later"[..]].into()), guards: Some(guards.clone()) };
+        guards.send_encoded(vec![Bytes::from_static(b"a"), Bytes::from_static(b"b")], permit.clone());
+        let mut context = Context::from_waker(std::task::Waker::noop());
+        let mut frames = Vec::new();
+        while let Poll::Ready(Some(Ok(frame))) = Pin::new(&mut body).poll_frame(&mut context) {
+            frames.push(frame.into_data().unwrap());
+        }
+        assert_eq!(frames.concat(), b"\x00\x00\x00\x00\x02ablater");
+        assert_eq!(Arc::strong_count(&permit), 2);
+        drop(frames);
         assert_eq!(Arc::strong_count(&permit), 1);
     }
 }

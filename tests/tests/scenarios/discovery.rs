@@ -91,6 +91,46 @@ fn a_published_port_replaces_an_unreachable_advertised_address() {
 }
 
 #[test]
+fn a_listener_for_clients_works_without_access_to_the_listener_of_brokers() {
+    let mut cluster =
+        Cluster::prepare(ClusterOptions { kafka: &["KAFKA", "GRPC_KAFKA"], ..ClusterOptions::default() });
+    // Commands have no certificate, so they fail if they are ever sent to GRPC.
+    cluster.certify();
+    let lines = r#"
+grpc.listener.names = ["GRPC_KAFKA"]
+listener.security.protocol.map = ["GRPC:SSL", "CONTROLLER:SSL", "GRPC_KAFKA:PLAINTEXT"]
+ssl.keystore.location = "node-127.0.0.1.pem"
+ssl.truststore.location = "ca.pem"
+ssl.client.auth = "required"
+"#;
+    let mut addresses = Vec::new();
+    for id in cluster.ids() {
+        cluster.configure(id, lines);
+        cluster.spawn(id);
+        addresses.push(format!("127.0.0.1:{}", cluster.node(id).kafka[1]));
+    }
+    cluster.command_as(Some("admin.properties"));
+    cluster.wait_ready();
+    let outside = |server: &str, line: &str, input: &[u8]| {
+        cli::run(server, &line.split(' ').collect::<Vec<_>>(), input).ok()
+    };
+
+    cluster.cli(&["topics", "create", "orders", "--partitions", "3", "--replication-factor", "3"]).ok();
+    for partition in 0..3 {
+        outside(&addresses[0], &format!("produce orders --partition {partition}"), b"hello\n");
+    }
+    // The Kafka listener leads to the gRPC listener that is named after it.
+    for (group, server) in [("direct", &addresses[1]), ("discovered", &kafka_address(&cluster))] {
+        let line = format!("consume orders --group {group} --from-beginning --max-messages 3");
+        assert_eq!(outside(server, &line, b""), "hello\n".repeat(3));
+    }
+    let described = outside(&addresses[2], "cluster describe --output json", b"");
+    for address in &addresses {
+        assert!(described.contains(&format!("\"GRPC://{address}\"")), "{described}");
+    }
+}
+
+#[test]
 fn the_error_names_the_port_to_publish_even_if_another_cluster_has_it() {
     let mut other = single_node();
     let port = other.node(1).grpc;

@@ -13,6 +13,7 @@
 //! | `quorum` | controllers lost, wiped, added and removed; many changes of metadata |
 //! | `replicas` | too few replicas, and replicas with a large backlog |
 //! | `pubsub` | quotas, schema id validation and partial failures of forwarded records |
+//! | `pubsub_pacing` | slow and batching subscribers, rebalances, skipped records and overdue deliveries |
 //! | `rebuilds` | the throttle for replicas that catch up outside the ISR |
 //! | `moves` | reassignments while nodes are killed |
 //! | `directory_moves` | replicas that move or are rebuilt in another log directory of their broker |
@@ -145,6 +146,7 @@ mod pauses;
 mod pipes;
 mod point_in_time;
 mod pubsub;
+mod pubsub_pacing;
 mod quorum;
 mod rack_aware_clients;
 mod racks;
@@ -171,6 +173,7 @@ mod stale_metadata;
 mod store_benchmarks;
 mod store_faults;
 mod store_identity;
+mod stream_memory;
 mod streams;
 mod streams_groups;
 mod subscribers;

@@ -2,18 +2,28 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use serde_json::Value;
+use tokio_stream::StreamExt;
+use tonic::{Code, Status};
 use vltava_kafka::messages::list_offsets_request::ListOffsetsRequest;
 use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_model::ErrorCode;
+use vltava_proto::pubsub::pub_sub_client::PubSubClient;
+use vltava_proto::pubsub::subscribe_request::Action;
+use vltava_proto::pubsub::{Join, SubscribeRequest};
 use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::{self, Acks, FetchRequest, ProduceRequest};
 use vltava_tests::fixtures::api::{Api, append};
 use vltava_tests::fixtures::health::wait_health;
-use vltava_tests::fixtures::support::{conclude, progress};
+use vltava_tests::fixtures::pubsub;
+use vltava_tests::fixtures::scheduled_delivery::{LATER, ORDERS, TO_ORDERS, records, values};
+use vltava_tests::fixtures::share_groups::{JOBS, WORKERS, wait_position};
+use vltava_tests::fixtures::support::{RECOVERY, conclude, progress};
 use vltava_tests::fixtures::transactional_producer::{
-    Producer, Protocol, TRANSACTION, committed, coordinator,
+    GROUP, Producer, Protocol, TRANSACTION, committed, coordinator,
 };
+use vltava_tests::fixtures::workers::{Pool, lines};
 use vltava_tests::kafka::Connection;
 use vltava_tests::load::{Load, LoadOptions};
 use vltava_tests::{Cluster, ClusterOptions, Network, Role, machine};
@@ -296,4 +306,72 @@ fn transactions_continue_while_the_link_between_their_coordinator_and_a_leader_i
     cluster.wires().heal();
     producer.end(&cluster, true);
     assert_eq!(committed(&cluster, "payments"), ["committed", "last"]);
+}
+
+/// Subscribes at a node until a record arrives, and returns its value.
+fn first_delivery(cluster: &Cluster, node: u32) -> Bytes {
+    let api = Api::new(cluster.node(node).grpc);
+    let join = Join { group: format!("at-{node}"), ..pubsub::join() };
+    cluster.eventually("a delivery", || {
+        let request = SubscribeRequest { action: Some(Action::Join(join.clone())) };
+        let requests = tokio_stream::once(request).chain(tokio_stream::pending());
+        let receive = async {
+            let mut deliveries = PubSubClient::new(api.channel()).subscribe(requests).await?.into_inner();
+            loop {
+                let delivery = deliveries.message().await?.expect("the stream is open");
+                if let Some(record) = delivery.records.into_iter().next() {
+                    return Ok::<_, Status>(record.value.unwrap_or_default());
+                }
+            }
+        };
+        let received = api.run(async { tokio::time::timeout(RECOVERY, receive).await });
+        received.map_err(|error| error.to_string())?.map_err(|status| {
+            assert_eq!(status.code(), Code::Unavailable, "{status}");
+            status.to_string()
+        })
+    })
+}
+
+#[test]
+fn a_queue_a_schedule_and_pubsub_continue_while_the_link_between_two_brokers_is_broken() {
+    let unreplicated = "offsets.topic.replication.factor = 1\noffsets.topic.num.partitions = 1";
+    let cluster = start(3, Network::Wires, unreplicated);
+    // The near broker coordinates all groups, and each feature needs a leader at the other end of the link.
+    let near = cluster.eventually("the coordinator", || coordinator(&cluster, GROUP, WORKERS));
+    let far = if near == 3 { 4 } else { 3 };
+    let create = |topic: &str, leader: u32, flags: &[&str]| {
+        let leader = leader.to_string();
+        cluster
+            .cli(&[&["topics", "create", topic, "--replica-assignment", leader.as_str()], flags].concat())
+            .ok();
+    };
+    create(JOBS, far, &[]);
+    create("dlq.workers", near, &["--config", "errors.deadletterqueue.group.enable=true"]);
+    create(ORDERS, far, &[]);
+    create(LATER, near, &["--config", TO_ORDERS]);
+    cluster.wires().separate(&[near], &[far]);
+
+    let pool = Pool::start(&cluster, &[], "job=$(cat); [ $job = good ] || exit 65; echo $job >> done");
+    cluster.cli_with(&["produce", JOBS], b"good\nbad\n").ok();
+    let published = pubsub::publish(
+        &cluster,
+        near,
+        &pubsub::with_first_token(&cluster, near, pubsub::request("published")),
+    );
+    assert_eq!(pubsub::offsets(&published), [Some(0)]);
+    // One subscriber's broker cannot reach the leader, and the other's cannot reach the coordinator.
+    for node in [near, far] {
+        assert_eq!(first_delivery(&cluster, node), "published");
+    }
+    cluster.cli_with(&["produce", LATER, "--header", "deliver-after=0.1s"], b"scheduled\n").ok();
+    assert_eq!(values(&records(&cluster, ORDERS, 2)), ["published", "scheduled"]);
+    assert_eq!(lines(&cluster, "done", 1)[0], "good");
+    assert_eq!(values(&records(&cluster, "dlq.workers", 1))[0], "bad");
+    wait_position(&cluster, WORKERS, (2, 0));
+    drop(pool);
+
+    // The requests that the link has held back arrive now, and must store nothing twice.
+    cluster.wires().heal();
+    pubsub::publish(&cluster, near, &pubsub::request("healed"));
+    assert_eq!(values(&records(&cluster, ORDERS, 3)), ["published", "scheduled", "healed"]);
 }

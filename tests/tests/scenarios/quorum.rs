@@ -126,11 +126,11 @@ fn a_cluster_comes_back_when_its_addresses_changed() {
     // others have new addresses, which clients know only if they refresh their metadata.
     cluster.cli(&["topics", "elect-leaders", TOPIC]).ok();
     let load = Load::start(&cluster.servers(), &LoadOptions::new(TOPIC, 4));
-    let mut remaining = vec![1, 2, 3, 4];
-    while !remaining.is_empty() {
-        // A broker learns the controllers' addresses only when its session ends, so the active one must not move last.
-        let active = cluster.controller();
-        let id = remaining.remove(remaining.iter().position(|id| *id == active).unwrap_or(0));
+    // The active controller is the last voter to move, so node 4 learns the others' addresses only through its session.
+    let active = cluster.controller();
+    let mut order = cluster.ids();
+    order.sort_by_key(|id| (*id == 4, *id == active));
+    for id in order {
         progress(&cluster, &load, SOME);
         cluster.terminate(id);
         cluster.move_node(id);

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | [`isolation`] | sends clients away while this broker is cut off from the cluster |
 //! | `evidence` | the rules that tell isolation from an outage of the controllers |
-//! | [`suspects`] | probes brokers to which replication has failed |
+//! | [`suspects`] | probes brokers to which replication or a call has failed |
 //! | `probe` | the requests |
 
 mod evidence;

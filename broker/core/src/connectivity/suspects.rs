@@ -1,4 +1,4 @@
-//! Probes the brokers to which replication has failed, until they respond. The probes continue
+//! Probes the brokers to which replication or a call has failed, until they respond. The probes continue
 //! after such a broker has lost its leaderships, when replication no longer shows whether it is reachable.
 
 use std::sync::Arc;

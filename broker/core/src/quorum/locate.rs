@@ -63,6 +63,15 @@ impl Locator {
         &self.voters
     }
 
+    /// Adopts the voters that the active controller has named during a session.
+    pub fn learn(&mut self, voters: &[String]) {
+        if voters != self.voters {
+            self.voters = voters.iter().take(KNOWN_MAX).cloned().collect();
+            let named = self.voters.iter().filter(|address| !address.is_empty());
+            self.known = named.chain(&self.configured).cloned().collect();
+        }
+    }
+
     /// Queries every known controller; the response with the highest term wins. `None` if none knows a
     /// leader; the reason is logged if that persists.
     ///

@@ -71,6 +71,7 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
             let started = Instant::now();
             let ended = session(&state, &located, &feed, &mut control, &max_term, &mut hang_detector).await;
             state.controller.set(None);
+            locator.learn(&state.controller_contact.voters());
             match ended {
                 Ok(()) => return,
                 Err(status) => {
@@ -418,6 +419,10 @@ fn handle_message(
                 state.clock.update(state.node_id, &clocks, voters);
             }
             state.set_active(is_active);
+            // Controllers up to release 0.5.0 send none.
+            if !reply.voter_addresses.is_empty() {
+                state.controller_contact.set_voters(reply.voter_addresses);
+            }
             if reply.has_duplicate {
                 state.registration.record_duplicate();
             }

@@ -4,7 +4,6 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use tokio::time::Instant;
 use vltava_model::configs::table::{DELIVER_TO, KERBEROS_PRINCIPAL_RULES};
 use vltava_model::{ErrorCode, MetadataOffset, Refusal, TopicId};
 use vltava_proto::status;
@@ -16,6 +15,7 @@ use super::{Caller, Operation, Resource, TopicRef, authorise, may, target};
 use crate::configs::{self, check_allowed, check_changeable, check_store};
 use crate::controller_client::controller_channel;
 use crate::quorum::survey;
+use crate::retry::Retry;
 use crate::state::BrokerState;
 
 /// How long a response waits for this broker's metadata.
@@ -24,7 +24,6 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long topic creation is retried while its outcome is unknown, as after a change of the active
 /// controller.
 const CREATE_RETRY_TIMEOUT: Duration = Duration::from_secs(20);
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 async fn wait_for_catch_up(state: &BrokerState, caller: &Caller, offset: u64) {
     let reached = state.wait_for_metadata(MetadataOffset::new(offset));
@@ -94,19 +93,17 @@ pub async fn create_topics(
         return Ok(v1::CreateTopicsResponse { topics: merge_in_order(refused, Vec::new()), metadata_offset });
     }
     request.topic_ids = request.topics.iter().map(random_topic_id).collect();
-    let started_at = Instant::now();
+    let mut retry = Retry::within(CREATE_RETRY_TIMEOUT);
     loop {
         let created: Result<_, Refusal> = forward_and_wait!(state, caller, request, admin::create_topics);
         match created {
             // The topic ids tell the controller whether this same request created them.
-            Err(refusal)
-                if refusal.code == ErrorCode::RequestTimedOut
-                    && started_at.elapsed() < CREATE_RETRY_TIMEOUT =>
-            {
+            Err(refusal) => {
+                if refusal.code != ErrorCode::RequestTimedOut || !retry.pause().await {
+                    return Err(refusal);
+                }
                 tracing::info!(%refusal, "retrying a CreateTopics request that timed out");
-                tokio::time::sleep(RETRY_BACKOFF).await;
             }
-            Err(refusal) => return Err(refusal),
             Ok(v1::CreateTopicsResponse { topics, metadata_offset }) => {
                 return Ok(v1::CreateTopicsResponse {
                     topics: merge_in_order(refused, topics),

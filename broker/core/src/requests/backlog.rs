@@ -9,13 +9,12 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use vltava_commitlog::log::{LogReader, ReadError};
 use vltava_model::{NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
-use vltava_proto::v1::group_peer_client::GroupPeerClient;
 use vltava_proto::v1::{self, MeasureBacklogsRequest};
 
 use super::read::DOWNLOADS_MAX;
 use super::remote;
 use super::unread::Unread;
-use crate::channel::MAX_MESSAGE_BYTES;
+use crate::peers::Route;
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
 
@@ -136,10 +135,8 @@ async fn measure_on(state: &Arc<BrokerState>, leader: NodeId, queries: &[Query])
 
 async fn measure_remote(state: &BrokerState, leader: NodeId, queries: &[Query]) -> Vec<Option<Backlog>> {
     let partitions = queries.iter().map(Query::to_proto).collect();
-    let call = async |channel| {
-        let mut peer = GroupPeerClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        peer.measure_backlogs(MeasureBacklogsRequest { partitions }).await
-    };
+    let call =
+        async |route: Route| route.group_peer().measure_backlogs(MeasureBacklogsRequest { partitions }).await;
     match state.peers.request(leader, RESPONSE_TIMEOUT, call).await {
         Ok(response) => response.partitions.iter().map(Backlog::from_proto).collect(),
         Err(refusal) => {

@@ -8,14 +8,13 @@ use tokio::time::Instant;
 use vltava_metadata::Image;
 use vltava_model::schema_registry::TOPIC;
 use vltava_model::{Backoff, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, Refusal, TopicId};
-use vltava_proto::v1::schema_registry_peer_client::SchemaRegistryPeerClient;
 use vltava_proto::v1::{FetchSchemasRequest, FetchSchemasResponse};
 use vltava_registry::Registry;
 
 use super::offsets::{self, OffsetSpec};
 use super::read::{self, Isolation, Limits, Position, ReadRole};
 use super::{Caller, Operation, TopicRef, inspect, target};
-use crate::channel::MAX_MESSAGE_BYTES;
+use crate::peers::Route;
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
 use crate::state::schema_cache::SchemaSnapshot;
@@ -100,12 +99,7 @@ impl SchemaLeader {
         if self.node == state.node_id {
             return fetch_here(state, request).await;
         }
-        let call = async |channel| {
-            SchemaRegistryPeerClient::new(channel)
-                .max_decoding_message_size(MAX_MESSAGE_BYTES)
-                .fetch_schemas(request)
-                .await
-        };
+        let call = async |route: Route| route.schema_registry_peer().fetch_schemas(request).await;
         self.while_leading(state, state.peers.request(self.node, FETCH_TIMEOUT, call)).await
     }
 

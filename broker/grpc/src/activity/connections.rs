@@ -7,12 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::BrokerState as RegistrationState;
 use vltava_model::{ErrorCode, NodeId, Refusal};
-use vltava_proto::v1::activity_client::ActivityClient;
 use vltava_proto::v1::{
     ClientConnection, ClientName, CloseConnectionsRequest, ConnectionFilter, ListConnectionsRequest,
     ListConnectionsResponse,
@@ -129,8 +128,8 @@ async fn run_remote(
     filter: ConnectionFilter,
 ) -> Result<ListConnectionsResponse, NodeId> {
     let filter = Some(filter);
-    let call = async |channel| {
-        let mut broker = ActivityClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
+    let call = async |route: Route| {
+        let mut broker = route.activity();
         match action {
             Action::List { with_brokers, with_metrics } => {
                 broker

@@ -5,15 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
 use vltava_broker_core::metrics::history::{History, STEP_MS, Step, end_ms, step_ended_by};
 use vltava_broker_core::metrics::rates::{ClientKey, Rates, TrafficSeries, lag_growth};
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation, Resource, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::services::Services;
 use vltava_metadata::BrokerState as RegistrationState;
 use vltava_model::{ErrorCode, NodeId, Refusal};
-use vltava_proto::v1::activity_client::ActivityClient;
 use vltava_proto::v1::{
     BrokerRates, ClientName, ClientRates, DescribeRatesRequest, DescribeRatesResponse, GroupRates,
     TopicRates, Traffic,
@@ -76,12 +75,7 @@ async fn describe_remote(
     request: DescribeRatesRequest,
 ) -> BrokerRates {
     let unavailable = |why: &str| Refusal::new(ErrorCode::BrokerNotAvailable, format!("broker {node} {why}"));
-    let call = async |channel| {
-        ActivityClient::new(channel)
-            .max_decoding_message_size(MAX_MESSAGE_BYTES)
-            .describe_rates(request)
-            .await
-    };
+    let call = async |route: Route| route.activity().describe_rates(request).await;
     let response = match is_fenced {
         true => Err(unavailable("is fenced")),
         false => state.peers.request(node, PEER_TIMEOUT, call).await,

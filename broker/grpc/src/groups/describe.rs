@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use vltava_broker_core::requests::backlog::{self, Backlog, Query};
 use vltava_broker_core::requests::{Caller, Operation, Resource, may};
-use vltava_broker_services::groups::reader::Readers;
+use vltava_broker_services::groups::reader::{Readers, reported_reason};
 use vltava_broker_services::groups::topic;
 use vltava_broker_services::queues::{Queues, status};
 use vltava_coordinator::streams::StreamsGroupDescription;
@@ -128,7 +128,9 @@ fn partition(
         lag: both.map(|(at, backlog)| backlog.unfinished(at.offset, finished)),
         lag_ms: both.and_then(|(at, backlog)| backlog.age_ms(at.offset, now_ms)),
         lag_reason: both
-            .map_or(LagReason::None, |(at, backlog)| readers.of_partition(key).lag_reason(at.offset, backlog))
+            .map_or(LagReason::None, |(at, backlog)| {
+                readers.of_partition(key).lag_reason(at.offset, reported_reason(&at.metadata), backlog)
+            })
             .into(),
         queue: None,
     }

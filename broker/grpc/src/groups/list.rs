@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation, Resource, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::coordinators::listing::{self, ListingPart, RESPONSE_TIMEOUT};
 use vltava_broker_services::groups::topic::OFFSETS;
 use vltava_broker_services::groups::{GroupCoordinators, requests as groups};
 use vltava_model::{NodeId, Refusal};
-use vltava_proto::v1::group_admin_client::GroupAdminClient;
 use vltava_proto::v1::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 
 /// Lists the groups that the caller may describe. Fails with `BROKER_NOT_AVAILABLE` without current metadata.
@@ -46,10 +45,7 @@ async fn list_all(groups: &Arc<GroupCoordinators>) -> Result<ListGroupsResponse,
 }
 
 async fn list_remote(state: &BrokerState, node: NodeId) -> Result<ListGroupsResponse, Refusal> {
-    let call = async |channel| {
-        let mut admin = GroupAdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        admin.list_groups(ListGroupsRequest { here: true }).await
-    };
+    let call = async |route: Route| route.group_admin().list_groups(ListGroupsRequest { here: true }).await;
     state.peers.request(node, RESPONSE_TIMEOUT, call).await
 }
 

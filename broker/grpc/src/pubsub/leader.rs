@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use tonic::{Response, Status};
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::append::{self, Append};
 use vltava_broker_core::requests::{Caller, TopicRef, target};
 use vltava_broker_core::shard::command::Acks;
 use vltava_broker_core::state::BrokerState;
-use vltava_model::{Backoff, ErrorClass, ErrorCode, Offset, Refusal, TopicPartition};
-use vltava_proto::v1::log_client::LogClient;
+use vltava_model::{ErrorClass, ErrorCode, NodeId, Offset, Refusal, TopicPartition};
 use vltava_proto::v1::produce_request::Payload;
 use vltava_proto::v1::{
     FetchRequest, FetchResponse, IsolationLevel, ListOffsetsRequest, OffsetQuery, ProduceRequest,
@@ -19,8 +19,6 @@ use vltava_proto::v1::{
 
 use crate::log::{DUPLICATE_HEADER, STRICT_LIMIT_HEADER};
 use crate::{fetch, relay};
-
-pub const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));
 
 /// How long a leader may take, in addition to a fetch's wait. Keepalive pings detect a dead one sooner.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -47,6 +45,19 @@ impl PartitionLeader<'_> {
 
     fn topic_id(self) -> Bytes {
         self.partition.topic.to_wire()
+    }
+
+    async fn relay<T, F>(
+        self,
+        node: NodeId,
+        timeout: Duration,
+        call: impl FnOnce(Route) -> F,
+    ) -> Result<Response<T>, Refusal>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let reply = self.state.peers.relay(node, timeout, call);
+        Ok(target::while_leader(self.state, self.partition, node, reply).await?.response)
     }
 
     /// Appends a client's batch, with all checks of a direct produce request.
@@ -77,10 +88,8 @@ impl PartitionLeader<'_> {
             ..ProduceRequest::default()
         };
         let request = relay::request_for(client, request);
-        let call = async |channel| LogClient::new(channel).append(request).await;
-        let response =
-            target::while_leader(state, partition, node, relay::call(state, node, REQUEST_TIMEOUT, call))
-                .await?;
+        let call = async |route: Route| route.log().append(request).await;
+        let response = self.relay(node, REQUEST_TIMEOUT, call).await?;
         Ok(StoredBatch {
             base_offset: Offset::new(response.get_ref().base_offset.ok_or_else(missing_offset)?),
             is_duplicate: response.metadata().contains_key(DUPLICATE_HEADER),
@@ -115,12 +124,8 @@ impl PartitionLeader<'_> {
         if max_wait_ms > 0 {
             request.metadata_mut().insert(STRICT_LIMIT_HEADER, 1.into());
         }
-        let call = async |channel| {
-            LogClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).fetch(request).await
-        };
-        Ok(target::while_leader(state, partition, node, relay::call(state, node, timeout, call))
-            .await?
-            .into_inner())
+        let call = async |route: Route| route.log().fetch(request).await;
+        Ok(self.relay(node, timeout, call).await?.into_inner())
     }
 
     pub async fn list_offset(
@@ -136,10 +141,8 @@ impl PartitionLeader<'_> {
             isolation_level: isolation.into(),
             ..ListOffsetsRequest::default()
         };
-        let call = async |channel| LogClient::new(channel).list_offsets(request).await;
-        let response =
-            target::while_leader(state, partition, node, relay::call(state, node, REQUEST_TIMEOUT, call))
-                .await?;
+        let call = async |route: Route| route.log().list_offsets(request).await;
+        let response = self.relay(node, REQUEST_TIMEOUT, call).await?;
         let answer = response.into_inner().partitions.pop().ok_or_else(missing_offset)?;
         match answer.error {
             Some(error) => Err(error.into()),

@@ -25,13 +25,13 @@ use vltava_proto::pubsub::subscribe_request::Action;
 use vltava_proto::pubsub::{
     PublishRequest, PublishResponse, PublishStreamResponse, SubscribeRequest, SubscribeResponse,
 };
-use vltava_transport::{ResponseGuards, parse_timeout};
+use vltava_transport::parse_timeout;
 
 use self::publish::{ProducerPool, Publisher};
 use self::subscribe::{Delivery, Subscriber, SubscriberLimits};
-use crate::caller_of;
-use crate::log::{BoxStream, with_guards};
+use crate::log::BoxStream;
 use crate::message_memory::MessageMemory;
+use crate::{budgeted, caller_of};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -102,17 +102,16 @@ impl PubSub for PubSubService {
         let Some(Action::Join(join)) = inbound.message().await?.and_then(|first| first.action) else {
             return Err(status::invalid("the first message must be a join"));
         };
+        let memory = budgeted::memory(&self.state.relay_memory, &caller);
         let subscriber = Subscriber::join(self.state.clone(), caller, join, &self.limits).await?;
         let member_id = subscriber.member_id().to_owned();
         let (out, deliveries) = mpsc::channel(1);
-        tokio::spawn(subscriber.run(inbound, out));
-        let guards = ResponseGuards::default();
-        let stream_guards = guards.clone();
+        tokio::spawn(subscriber.run(memory.clone(), inbound, out));
         let responses = with_heartbeats(deliveries).map(move |delivery| {
-            let Delivery { response, memory } = delivery?;
-            stream_guards.attach(memory);
-            Ok(SubscribeResponse { member_id: member_id.clone(), ..response })
+            delivery.map(|Delivery { response, memory: permit }| {
+                (SubscribeResponse { member_id: member_id.clone(), ..response }, permit)
+            })
         });
-        Ok(with_guards(guards, Box::pin(responses) as Self::SubscribeStream))
+        Ok(budgeted::stream(memory, responses))
     }
 }

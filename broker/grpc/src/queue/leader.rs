@@ -7,12 +7,11 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::{NodeId, Refusal, TopicPartition};
 use vltava_proto::v1::share_consume_request::Action;
 use vltava_proto::v1::share_consume_response::Event;
-use vltava_proto::v1::share_group_client::ShareGroupClient;
 use vltava_proto::v1::{
     AcknowledgeRecords, AcknowledgedRange, CloseShareSession, FetchShared, OpenShareSession,
     PartitionAcknowledgements, RecordFormat, ShareConsumeRequest, SharedPartitions,
@@ -122,10 +121,7 @@ async fn receive(
     requests: mpsc::UnboundedReceiver<ShareConsumeRequest>,
     (id, events): (SessionId, &mpsc::Sender<SessionEvent>),
 ) -> Result<Infallible, Refusal> {
-    let call = async |channel| {
-        let mut service = ShareGroupClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        service.consume(UnboundedReceiverStream::new(requests)).await
-    };
+    let call = async |route: Route| route.share_group().consume(UnboundedReceiverStream::new(requests)).await;
     let mut responses = RelayedStream::open(state, leader, call).await?;
     loop {
         if let Some(event) = responses.receive().await?.event {

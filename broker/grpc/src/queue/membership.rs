@@ -4,16 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::Caller;
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::groups::requests as groups;
 use vltava_coordinator::GroupId;
 use vltava_model::{ErrorClass, ErrorCode, Refusal, TopicPartition};
-use vltava_proto::v1::share_group_client::ShareGroupClient;
 use vltava_proto::v1::{JoinQueue, ShareHeartbeatRequest, ShareHeartbeatResponse};
 
-use crate::relay;
 use crate::share::messages;
 
 /// Well below the default session timeout.
@@ -56,10 +54,8 @@ async fn heartbeat(
 ) -> Result<ShareHeartbeatResponse, Refusal> {
     let coordinator =
         groups::coordinator(state, &Caller::node(), &GroupId::from(request.group_id.clone())).await?;
-    let call = async |channel| {
-        ShareGroupClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).heartbeat(request).await
-    };
-    Ok(relay::call(state, coordinator, REQUEST_TIMEOUT, call).await?.into_inner())
+    let call = async |route: Route| route.share_group().heartbeat(request).await;
+    Ok(state.peers.relay(coordinator, REQUEST_TIMEOUT, call).await?.response.into_inner())
 }
 
 /// Returns an error that retries don't help with.

@@ -5,11 +5,13 @@
 //! |---|---|
 //! | [`worker`] | one stream: its jobs, and what the worker says of them |
 //! | [`jobs`] | the records that the worker holds, or has no room for yet |
+//! | [`job_memory`] | the memory for jobs that have not been sent |
 //! | [`turns`] | which leaders are asked for records |
 //! | [`leader`] | the share session at one leader |
 //! | [`membership`] | heartbeats |
 //! | [`setup`] | the configs and the dead-letter topic of a new group |
 
+mod job_memory;
 mod jobs;
 mod leader;
 mod membership;
@@ -30,9 +32,9 @@ use vltava_proto::v1::work_request::Action;
 use vltava_proto::v1::{WorkRequest, WorkResponse};
 
 use self::worker::Worker;
-use super::caller_of;
 use super::log::BoxStream;
 use super::share::messages::invalid;
+use super::{budgeted, caller_of};
 
 /// Responses that may wait for the connection.
 const OUT_QUEUE: usize = 16;
@@ -71,14 +73,16 @@ impl Queue for QueueService {
         })?;
         let (out, responses) = mpsc::channel(OUT_QUEUE);
         let group = join.group_id.clone();
-        let worker = Worker::join(self.state.clone(), caller, join, out).await.map_err(from_refusal)?;
+        let memory = budgeted::memory(&self.state.relay_memory, &caller);
+        let worker = Worker::join(self.state.clone(), caller, memory.clone(), join, out)
+            .await
+            .map_err(from_refusal)?;
         let dead_letter_topic = setup::dead_letter_topic(&self.state, &group).await;
         tokio::spawn(async move {
             worker.run(inbound).await;
             drop(permit);
         });
-        let mut response: Response<Self::WorkStream> =
-            Response::new(Box::pin(ReceiverStream::new(responses)));
+        let mut response = budgeted::stream(memory, ReceiverStream::new(responses));
         if let Ok(name) = dead_letter_topic.as_deref().unwrap_or_default().parse() {
             response.metadata_mut().insert("vltava-dead-letter-topic", name);
         }

@@ -5,10 +5,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use vltava_broker_core::configs;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation, Resource, admin, may};
+use vltava_broker_core::retry::Retry;
 use vltava_broker_core::state::BrokerState;
-use vltava_broker_core::{channel, configs};
 use vltava_broker_services::groups::requests as groups;
 use vltava_broker_services::queues::dead_letters;
 use vltava_coordinator::GroupId;
@@ -18,13 +19,11 @@ use vltava_model::configs::share::{
 };
 use vltava_model::key_hash::murmur2;
 use vltava_model::topic_name::{self, MAX_TOPIC_NAME_LEN};
-use vltava_model::{ErrorClass, ErrorCode, Refusal};
-use vltava_proto::v1::group_admin_client::GroupAdminClient;
+use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::v1::{self, AlterConfigsRequest, DescribeGroupRequest};
 
 /// The first group of a cluster waits for `__consumer_offsets`, and any for an election.
 const PATIENCE: Duration = Duration::from_secs(30);
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Changes nothing of a group that exists, and no config that is set.
@@ -34,19 +33,10 @@ pub async fn prepare(
     group: &GroupId,
     source: &TopicImage,
 ) -> Result<(), Refusal> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let prepared = match exists(state, group).await {
-            Ok(false) => configure(state, caller, group, source).await,
-            known => known.map(drop),
-        };
-        match prepared {
-            Err(refusal) if refusal.code.class() != ErrorClass::GiveUp && Instant::now() < deadline => {
-                tokio::time::sleep(RETRY_BACKOFF).await;
-            }
-            prepared => return prepared,
-        }
-    }
+    let attempt = || async move {
+        if exists(state, group).await? { Ok(()) } else { configure(state, caller, group, source).await }
+    };
+    Retry::within(PATIENCE).run(attempt).await
 }
 
 /// The group's dead-letter topic, also if it was configured a moment ago.
@@ -71,9 +61,8 @@ fn dead_letter_topic_name(group: &str) -> String {
 
 async fn exists(state: &BrokerState, group: &GroupId) -> Result<bool, Refusal> {
     let coordinator = groups::coordinator(state, &Caller::node(), group).await?;
-    let call = async |channel| {
-        let mut admin = GroupAdminClient::new(channel).max_decoding_message_size(channel::MAX_MESSAGE_BYTES);
-        admin.describe_group(DescribeGroupRequest { group_id: group.to_string() }).await
+    let call = async |route: Route| {
+        route.group_admin().describe_group(DescribeGroupRequest { group_id: group.to_string() }).await
     };
     match state.peers.request(coordinator, REQUEST_TIMEOUT, call).await {
         Err(refusal) if refusal.code == ErrorCode::GroupIdNotFound => Ok(false),

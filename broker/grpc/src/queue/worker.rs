@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 use vltava_broker_core::configs;
+use vltava_broker_core::request_memory::StreamMemory;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::groups::share_requests;
@@ -25,11 +26,13 @@ use vltava_proto::v1::{
     WorkRequest, WorkResponse,
 };
 
+use super::job_memory::{JobMemory, JobPermits};
 use super::jobs::{Jobs, Lock};
 use super::leader::{LeaderSession, SessionEvent, SessionId};
 use super::membership::{self, Assignment};
 use super::setup;
 use super::turns::Turns;
+use crate::plain::memory_size;
 use crate::share::heartbeat::CLIENT_ID_MAX;
 use crate::share::messages::{self, invalid};
 use crate::{login, quotas, relay};
@@ -44,18 +47,21 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// How long the last results are waited for.
 const END_TIMEOUT: Duration = Duration::from_secs(15);
 
+type Responses = mpsc::Sender<Result<(WorkResponse, JobPermits), Status>>;
+
 pub struct Worker {
     state: Arc<BrokerState>,
     caller: Caller,
     group: GroupId,
     is_paused: watch::Sender<bool>,
-    out: mpsc::Sender<Result<WorkResponse, Status>>,
+    out: Responses,
     assignment: watch::Receiver<Assignment>,
     sessions: BTreeMap<SessionId, LeaderSession>,
     last_session: SessionId,
     events: (mpsc::Sender<SessionEvent>, mpsc::Receiver<SessionEvent>),
     turns: Turns,
     jobs: Jobs,
+    memory: JobMemory,
     /// When the partitions are next matched with their leaders.
     route_at: Option<Instant>,
     throttled_until: Instant,
@@ -76,8 +82,9 @@ impl Worker {
     pub async fn join(
         state: Arc<BrokerState>,
         caller: Caller,
+        memory: StreamMemory,
         join: JoinQueue,
-        out: mpsc::Sender<Result<WorkResponse, Status>>,
+        out: Responses,
     ) -> Result<Self, Refusal> {
         let group = GroupId::from(join.group_id.clone());
         authorise(&caller, Operation::Read, &Resource::Group(group.as_str()))?;
@@ -111,6 +118,7 @@ impl Worker {
             events: mpsc::channel(1),
             turns: Turns::default(),
             jobs,
+            memory: JobMemory::new(memory),
             route_at: None,
             throttled_until: Instant::now(),
         })
@@ -120,9 +128,12 @@ impl Worker {
         let caller = self.caller.clone();
         let ended = tokio::select! {
             ended = self.serve(inbound) => ended,
-            status = login::end(&caller) => Err(status),
+            status = login::end_as_unavailable(&caller) => Err(status),
         };
-        let is_orderly = matches!(ended, Ok(true)) || self.state.is_stopping.load(Ordering::Acquire);
+        // The attempts of its jobs do not count if the broker has ended the stream.
+        let is_orderly = matches!(ended, Ok(true))
+            || self.state.is_stopping.load(Ordering::Acquire)
+            || login::check(&caller).is_err();
         // After a timeout the worker finds results missing.
         let _ = tokio::time::timeout(END_TIMEOUT, self.end(is_orderly)).await;
         if let Err(status) = ended {
@@ -142,6 +153,9 @@ impl Worker {
             }
             self.hand_out().await?;
             self.maintain_waiting_jobs(now);
+            if !self.jobs.has_surplus() {
+                self.memory.release();
+            }
             let wake_at = [self.ask(now), self.route_at, self.jobs.next_due()].into_iter().flatten().min();
             let unconfirmed: usize = self.sessions.values().map(|it| it.unconfirmed.len()).sum();
             tokio::select! {
@@ -155,6 +169,7 @@ impl Worker {
                 _ = self.assignment.changed() => self.route_at = Some(now),
                 _ = published.changed() => self.route_at = Some(now),
                 () = tokio::time::sleep_until(wake_at.unwrap_or(now)), if wake_at.is_some() => {}
+                () = self.memory.advance() => {}
                 () = self.out.closed() => return Ok(false),
             }
         }
@@ -167,6 +182,7 @@ impl Worker {
             }
         }
         self.jobs = Jobs::default();
+        self.memory.release();
         self.sessions.values_mut().for_each(LeaderSession::end);
         while !self.sessions.is_empty()
             && let Some(event) = self.events.1.recv().await
@@ -176,8 +192,8 @@ impl Worker {
         }
     }
 
-    async fn send(&self, event: Event) -> Result<(), Status> {
-        let sent = self.out.send(Ok(WorkResponse { event: Some(event) })).await;
+    async fn send(&self, event: Event, permits: JobPermits) -> Result<(), Status> {
+        let sent = self.out.send(Ok((WorkResponse { event: Some(event) }, permits))).await;
         sent.map_err(|_| Status::cancelled("the client has disconnected"))
     }
 
@@ -239,7 +255,7 @@ impl Worker {
                 prost::Message::encoded_len(&job),
             );
             self.throttled_until = Instant::now() + wait;
-            self.send(Event::Job(job)).await?;
+            self.send(Event::Job(job), self.memory.permits()).await?;
         }
         Ok(())
     }
@@ -264,7 +280,7 @@ impl Worker {
     /// Tells the leaders how many records there is room for. Returns when that changes by itself.
     fn ask(&mut self, now: Instant) -> Option<Instant> {
         let throttled_until = Some(self.throttled_until).filter(|until| *until > now);
-        let room = if throttled_until.is_some() { 0 } else { self.jobs.room() };
+        let room = if throttled_until.is_some() || self.memory.is_waiting() { 0 } else { self.jobs.room() };
         let only = if room > 0 { self.turns.only(now) } else { None };
         for (id, session) in &mut self.sessions {
             session.ask_for(if only.is_none_or(|(only, _)| only == *id) { room } else { 0 });
@@ -323,7 +339,7 @@ impl Worker {
     }
 
     async fn send_result(&self, id: u64, error: Option<ErrorDetail>) -> Result<(), Status> {
-        self.send(Event::Result(JobResult { id, error })).await
+        self.send(Event::Result(JobResult { id, error }), JobPermits::new()).await
     }
 
     async fn handle_event(&mut self, (id, event): SessionEvent) -> Result<(), Status> {
@@ -374,6 +390,14 @@ impl Worker {
         let offsets: BTreeSet<u64> =
             delivered.records.iter().filter_map(|it| Some(it.record.as_ref()?.offset)).collect();
         let watched = self.jobs.lose(|lock| lock.partition == partition && offsets.contains(&lock.offset));
+        let bytes = delivered.records.iter().filter_map(|it| it.record.as_ref()).map(memory_size).sum();
+        if !self.memory.admit(bytes) {
+            for offset in offsets {
+                self.acknowledge(Lock { session, partition, offset }, AcknowledgeType::GiveBack);
+            }
+            self.turns.gave_back(session);
+            return self.report_lost(watched).await;
+        }
         let config = configs::share_group(&self.state.image(), &self.state.options, self.group.as_str());
         let now = Instant::now();
         for held in delivered.records {

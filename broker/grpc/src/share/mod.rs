@@ -21,10 +21,9 @@ use vltava_proto::v1::share_group_server::ShareGroup;
 use vltava_proto::v1::{
     ShareConsumeRequest, ShareConsumeResponse, ShareHeartbeatRequest, ShareHeartbeatResponse,
 };
-use vltava_transport::ResponseGuards;
 
-use super::caller_of;
-use super::log::{BoxStream, with_guards};
+use super::log::BoxStream;
+use super::{budgeted, caller_of};
 
 #[derive(Clone)]
 pub struct ShareGroupService {
@@ -56,14 +55,12 @@ impl ShareGroup for ShareGroupService {
         request: Request<Streaming<ShareConsumeRequest>>,
     ) -> Result<Response<Self::ConsumeStream>, Status> {
         let caller = caller_of(&request);
-        let responses = stream::serve(&self.queues, &self.sessions, caller, request.into_inner()).await?;
-        let guards = ResponseGuards::default();
-        let stream_guards = guards.clone();
-        let responses = ReceiverStream::new(responses).map(move |budgeted| {
-            let (event, permit) = budgeted?;
-            stream_guards.attach(permit);
-            Ok(ShareConsumeResponse { event: Some(event) })
+        let memory = budgeted::memory(&self.queues.state.memory, &caller);
+        let events =
+            stream::serve(&self.queues, &self.sessions, caller, memory.clone(), request.into_inner()).await?;
+        let responses = ReceiverStream::new(events).map(|budgeted| {
+            budgeted.map(|(event, permit)| (ShareConsumeResponse { event: Some(event) }, permit))
         });
-        Ok(with_guards(guards, Box::pin(responses) as Self::ConsumeStream))
+        Ok(budgeted::stream(memory, responses))
     }
 }

@@ -11,7 +11,7 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 use vltava_broker_core::configs;
-use vltava_broker_core::request_memory::{self, MemoryPermit};
+use vltava_broker_core::request_memory::{ResponsePermit, StreamMemory};
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::groups::share_requests;
@@ -45,7 +45,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const PLAIN_BYTES: usize = 1 << 20;
 
 /// An event, and its share of the memory of all clients.
-type BudgetedEvent = (Event, Option<MemoryPermit>);
+type BudgetedEvent = (Event, Option<ResponsePermit>);
 
 /// The acknowledgements of one message.
 struct Unconfirmed {
@@ -70,6 +70,7 @@ enum InputEnd {
 struct MemberStream {
     state: Arc<BrokerState>,
     caller: Caller,
+    memory: StreamMemory,
     group: GroupId,
     format: RecordFormat,
     has_own_limit: bool,
@@ -86,13 +87,14 @@ pub async fn serve(
     queues: &Arc<Queues>,
     sessions: &Arc<Semaphore>,
     caller: Caller,
+    memory: StreamMemory,
     mut inbound: Streaming<ShareConsumeRequest>,
 ) -> Result<mpsc::Receiver<Result<BudgetedEvent, Status>>, Status> {
     let Some(Action::Open(open)) = inbound.message().await?.and_then(|first| first.action) else {
         return Err(from_refusal(invalid("the first message must open the share session")));
     };
     let (out, responses) = mpsc::channel(OUT_QUEUE);
-    let stream = MemberStream::open(queues, caller, open, out).map_err(from_refusal)?;
+    let stream = MemberStream::open(queues, caller, memory, open, out).map_err(from_refusal)?;
     let permit = sessions.clone().try_acquire_owned().map_err(|_| {
         let max = queues.state.options.groups.share_sessions_max;
         let message = format!("the broker has {max} share sessions: see group.share.max.share.sessions");
@@ -114,6 +116,7 @@ impl MemberStream {
     fn open(
         queues: &Arc<Queues>,
         caller: Caller,
+        memory: StreamMemory,
         open: OpenShareSession,
         out: mpsc::Sender<Result<BudgetedEvent, Status>>,
     ) -> Result<Self, Refusal> {
@@ -128,6 +131,7 @@ impl MemberStream {
         Ok(Self {
             state: queues.state.clone(),
             caller,
+            memory,
             format: fetch::record_format(open.format)?,
             has_own_limit: open.has_own_limit,
             session,
@@ -151,7 +155,11 @@ impl MemberStream {
         };
         tokio::select! {
             result = async { tokio::try_join!(serve, self.confirm(unconfirmed)) } => result.map(drop),
-            status = login::end(&self.caller) => Err(status),
+            status = login::end(&self.caller) => {
+                // The records are not to blame, so their attempts do not count.
+                self.session.take_back();
+                Err(status)
+            }
         }
     }
 
@@ -164,7 +172,7 @@ impl MemberStream {
         }
     }
 
-    async fn send(&self, event: Event, permit: Option<MemoryPermit>) -> Result<(), Status> {
+    async fn send(&self, event: Event, permit: Option<ResponsePermit>) -> Result<(), Status> {
         self.out.send(Ok((event, permit))).await.map_err(|_| Status::cancelled("the client has disconnected"))
     }
 
@@ -252,6 +260,7 @@ impl MemberStream {
 
     async fn deliver(&self) -> Result<(), Status> {
         let mut grants = self.grant.subscribe();
+        let mut is_memory_short = false;
         loop {
             let is_open = |grant: &Option<FetchGrant>| grant.is_none_or(|it| it.records > 0 && it.bytes > 0);
             let Some(grant) = grants.wait_for(is_open).await.ok().and_then(|grant| *grant) else {
@@ -260,6 +269,11 @@ impl MemberStream {
             quotas::wait(&self.caller, QuotaKey::ConsumerByteRate).await;
             self.check_permission()?;
             let bytes = quotas::limit_to_burst(&self.caller, grant.bytes).max(1);
+            let mut permit = None;
+            if is_memory_short {
+                permit = Some(self.memory.acquire(fetch::reserved_bytes(bytes)).await);
+                is_memory_short = false;
+            }
             let limits = FetchLimits {
                 demand: Demand {
                     records: grant.records,
@@ -270,8 +284,16 @@ impl MemberStream {
                 deadline: Instant::now() + CHECK_INTERVAL,
                 min_bytes: 0,
             };
-            let mut permit = None;
-            let take = |bytes| self.state.memory.take_for_records(bytes, &mut permit);
+            let take = |bytes: usize| {
+                // A session holds no memory while it waits for records.
+                if bytes == 0 {
+                    permit = None;
+                    return Some(0);
+                }
+                permit = permit.take().or_else(|| self.memory.try_acquire(fetch::reserved_bytes(bytes)));
+                is_memory_short = permit.is_none();
+                permit.as_ref().map(|permit| permit.bytes().min(bytes))
+            };
             let fetched = self.session.fetch(&self.caller, limits, take).await;
             self.send_fetched(fetched, permit).await?;
         }
@@ -280,7 +302,7 @@ impl MemberStream {
     async fn send_fetched(
         &self,
         fetched: Vec<(TopicPartition, Result<Delivery, Refusal>)>,
-        permit: Option<MemoryPermit>,
+        permit: Option<ResponsePermit>,
     ) -> Result<(), Status> {
         let failed: Vec<_> =
             fetched.iter().filter(|(_, it)| it.is_err()).map(|(partition, _)| *partition).collect();
@@ -298,7 +320,7 @@ impl MemberStream {
             }
             false
         });
-        let mut permit = request_memory::shrink(permit, bytes);
+        let mut permit = permit.map(|permit| permit.resized(bytes));
         let mut fetched = fetched.into_iter().peekable();
         while let Some((partition, result)) = fetched.next() {
             // The last one is sent last.
@@ -315,7 +337,7 @@ impl MemberStream {
         &self,
         partition: TopicPartition,
         Delivery { batches, acquired, needs_isolation }: Delivery,
-        mut permit: Option<MemoryPermit>,
+        permit: Option<ResponsePermit>,
     ) -> Result<(), Status> {
         let config = configs::share_group(&self.state.image(), &self.state.options, self.group.as_str());
         let empty = DeliveredRecords {
@@ -348,7 +370,8 @@ impl MemberStream {
                 .collect();
             if !records.is_empty() {
                 let delivered = DeliveredRecords { records, ..empty.clone() };
-                self.send(Event::Delivered(delivered), permit.take_if(|_| is_last)).await?;
+                // `permit` covers only the stored batches, which are freed on return.
+                self.send(Event::Delivered(delivered), Some(self.memory.charge(chunk.bytes))).await?;
             }
             if is_last {
                 return Ok(());

@@ -1,5 +1,9 @@
 //! Large requests and unread responses count against the memory budget of all clients.
 
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use http_body::Frame;
 use prost::Message;
 use vltava_proto::v1::*;
 
@@ -9,18 +13,122 @@ use super::*;
 const BYTES: usize = 900_000;
 const RECORDS: usize = 20;
 
+fn large_request() -> ProduceRequest {
+    let record = Record { value: Some(vec![7; BYTES].into()), ..Default::default() };
+    let records = produce_request::Payload::Records([record].into_iter().collect());
+    ProduceRequest { topic: ORDERS.into(), payload: Some(records), ..Default::default() }
+}
+
+async fn write_backlog(broker: &Broker) {
+    let mut log = log_client::LogClient::new(broker.channel.clone());
+    for _ in 0..RECORDS {
+        log.append(large_request()).await.unwrap();
+    }
+}
+
+/// A call with one compressed message, which tonic's client cannot make without its feature `gzip`.
+async fn call_with_gzip(broker: &Broker, method: &str, message: &[u8]) -> Result<Bytes, Status> {
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    std::io::Write::write_all(&mut encoder, message).unwrap();
+    let compressed = encoder.finish().unwrap();
+    let framed = [&[1_u8][..], &(compressed.len() as u32).to_be_bytes()[..], &compressed[..]].concat();
+    let request = tonic::codegen::http::Request::post(format!("/vltava.v1.{method}"))
+        .header("content-type", "application/grpc")
+        .header("grpc-encoding", "gzip")
+        .body(tonic::body::Body::new(OneFrame(Some(framed.into()))))
+        .unwrap();
+    let mut channel = broker.channel.clone();
+    std::future::poll_fn(|context| tower_service::Service::poll_ready(&mut channel, context)).await.unwrap();
+    let response = tower_service::Service::call(&mut channel, request).await.unwrap();
+    if let Some(status) = Status::from_header_map(response.headers()) {
+        return Err(status);
+    }
+    let status = response.status();
+    let mut responses: Streaming<Bytes> =
+        Streaming::new_response(RawCodec, response.into_body(), status, None, None);
+    Ok(responses.message().await?.unwrap())
+}
+
+struct OneFrame(Option<Bytes>);
+
+impl http_body::Body for OneFrame {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        Poll::Ready(self.0.take().map(|bytes| Ok(Frame::data(bytes))))
+    }
+}
+
+#[tokio::test]
+async fn a_compressed_request_waits_for_the_memory_of_its_real_size() {
+    with_timeout(async {
+        let broker = Broker::start(AccessSettings::default()).await;
+        let metadata = MetadataRequest { topics: vec![ORDERS.into()], ..Default::default() }.encode_to_vec();
+        let request = large_request().encode_to_vec();
+        for method in ["Log/Append", "Log/Produce"] {
+            let pool_bytes = broker.state.memory.pool_bytes();
+            let most_memory = broker.state.memory.acquire_for_grpc_records(pool_bytes - BYTES / 2).await;
+            let before = broker.effects();
+            let watching = async {
+                // A waiter takes whatever is free.
+                while broker.state.memory.used_bytes() < pool_bytes {
+                    tokio::task::yield_now().await;
+                }
+                let response = call_with_gzip(&broker, "Log/Metadata", &metadata).await.unwrap();
+                assert_eq!(MetadataResponse::decode(response).unwrap().topics.len(), 1);
+                assert_eq!(broker.effects(), before);
+                drop(most_memory);
+            };
+            let (response, ()) = tokio::join!(call_with_gzip(&broker, method, &request), watching);
+            assert_eq!(ProduceResponse::decode(response.unwrap()).unwrap().error, None);
+        }
+        let oversized = call_with_gzip(&broker, "Admin/DescribeTopics", &vec![0; 2 << 20]).await;
+        assert_eq!(oversized.unwrap_err().code(), tonic::Code::OutOfRange, "the service's own limit applies");
+        broker.close().await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_stream_is_served_while_unread_ones_hold_the_memory_of_its_connection() {
+    with_timeout(async {
+        let mut broker = Broker::start(AccessSettings::default()).await;
+        write_backlog(&broker).await;
+        let endpoint = Channel::from_shared(format!("http://{}", broker.address)).unwrap();
+        broker.channel = endpoint
+            .initial_stream_window_size(64 << 10)
+            .initial_connection_window_size(512 << 20)
+            .connect_lazy();
+        let format = RecordFormat::Batches.into();
+        let start = FetchRequest { topic: ORDERS.into(), format, ..Default::default() };
+        let consume =
+            Bytes::from(ConsumeRequest { start: Some(start), grant_bytes: u64::MAX }.encode_to_vec());
+        let mut streams = Vec::new();
+        for _ in 0..20 {
+            streams.push(broker.call("Log/Consume", Request::new(consume.clone()), false).await.unwrap());
+        }
+        // The last one was opened when the others had taken the memory. They continue without a gap afterwards.
+        for mut stream in streams.into_iter().rev().step_by(19) {
+            for offset in 1..=RECORDS as u64 {
+                let response = FetchResponse::decode(stream.message().await.unwrap().unwrap()).unwrap();
+                assert_eq!(response.next_offset, offset);
+                assert!(response.batches.len() > BYTES);
+            }
+        }
+        broker.close().await;
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn unread_responses_share_a_budget_and_release_it() {
     with_timeout(async {
         let broker = Broker::start(AccessSettings::default()).await;
-        let mut log = log_client::LogClient::new(broker.channel.clone());
-        for _ in 0..RECORDS {
-            let record = Record { value: Some(vec![7; BYTES].into()), ..Default::default() };
-            let records = produce_request::Payload::Records([record].into_iter().collect());
-            let request =
-                ProduceRequest { topic: ORDERS.into(), payload: Some(records), ..Default::default() };
-            log.append(request).await.unwrap();
-        }
+        write_backlog(&broker).await;
         let available = || broker.state.memory.take_for_records(usize::MAX, &mut None);
         let all = available();
         for format in [RecordFormat::Batches, RecordFormat::Plain] {
@@ -33,7 +141,7 @@ async fn unread_responses_share_a_budget_and_release_it() {
             {
                 // Each response is larger than the flow control window of an unread stream.
                 let mut responses = Vec::new();
-                while available() > all / 2 {
+                while available() > all / 4 * 3 {
                     assert!(responses.len() < 100, "{method} takes nothing of the budget");
                     let request = Request::new(message.clone().into());
                     // An open request would keep the stream alive after its responses are dropped.
@@ -53,9 +161,7 @@ async fn unread_responses_share_a_budget_and_release_it() {
 #[tokio::test]
 async fn a_large_request_is_not_read_before_there_is_memory_for_it() {
     with_timeout(async {
-        let record = Record { value: Some(vec![7; BYTES].into()), ..Default::default() };
-        let records = produce_request::Payload::Records([record].into_iter().collect());
-        let request = ProduceRequest { topic: ORDERS.into(), payload: Some(records), ..Default::default() };
+        let request = large_request();
         for method in ["Log/Append", "Log/Produce"] {
             // A new connection has the smallest window.
             let broker = Broker::start(AccessSettings::default()).await;

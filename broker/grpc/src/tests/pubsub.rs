@@ -82,6 +82,11 @@ impl Subscription {
     fn acknowledge(&self, id: u64) {
         self.requests.send(SubscribeRequest { action: Some(Action::Acknowledge(id)) }).unwrap();
     }
+
+    fn acknowledge_offset(&self, offset: u64) {
+        let request = AcknowledgeOffset { topic: ORDERS.into(), partition: 0, offset };
+        self.requests.send(SubscribeRequest { action: Some(Action::AcknowledgeOffset(request)) }).unwrap();
+    }
 }
 
 #[tokio::test]
@@ -193,8 +198,45 @@ async fn deliveries_fit_the_default_message_limit() {
         let mut received = Vec::new();
         while received.len() < 60 {
             received.extend(subscription.next().await.unwrap());
+            subscription.acknowledge_offset(received[received.len() - 1]);
         }
         assert_eq!(received, Vec::from_iter(0..60));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_oversized_record_is_named_and_costs_no_other_record() {
+    with_broker(async |broker, client| {
+        client.publish(plain(&[&"a".repeat(4000), &"x".repeat(5000), "b"])).await.unwrap();
+        let join = Join { max_message_bytes: 4096, ..Join::default() };
+        let mut strict = Subscription::open_with(client, Join { fail_on_skip: true, ..join.clone() }).await;
+        assert_eq!(strict.next().await, Ok(vec![0]));
+        strict.acknowledge_offset(0);
+        let status = loop {
+            if let Err(status) = strict.responses.message().await {
+                break status;
+            }
+        };
+        assert_eq!(status.code(), Code::OutOfRange);
+        assert!(
+            status.message().contains(&format!("offset 1 of {ORDERS}-0 needs a message of 50")),
+            "{status}"
+        );
+
+        let mut lenient = Subscription::open_with(client, Join { notices: true, ..join }).await;
+        let mut notices = Vec::new();
+        let record = loop {
+            let mut response = lenient.responses.message().await.unwrap().unwrap();
+            notices.extend(response.notices.iter().map(|it| (it.kind(), it.offset, it.next_offset)));
+            if let Some(record) = response.records.pop() {
+                break record;
+            }
+        };
+        assert_eq!(notices, [(NoticeKind::Assigned, 0, 0), (NoticeKind::SkippedOversized, 1, 2)]);
+        assert_eq!((record.offset, broker.state.metrics.skipped_records.get()), (2, 1));
+        lenient.acknowledge_offset(3);
+        assert_eq!(lenient.next().await, Err(Code::InvalidArgument));
     })
     .await;
 }
@@ -216,6 +258,34 @@ async fn a_stalled_subscriber_returns_its_memory_and_then_continues_without_a_ga
             subscription.acknowledge(offset - 2);
             assert_eq!(subscription.next().await, Ok(vec![offset]));
         }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_expired_session_ends_streams_with_a_code_that_clients_retry() {
+    use prost::Message;
+    with_timeout(async {
+        let super_users = [vltava_security::principal::Principal::user("alice")].into();
+        let acls =
+            vltava_security::acls::AuthorizerSettings { enabled: true, super_users, ..Default::default() };
+        let session_max = Some(Duration::from_millis(300));
+        let broker = Broker::start(AccessSettings { acls, session_max, ..AccessSettings::default() }).await;
+        register(&broker);
+        broker.set_access(&[]);
+        let mut request = Request::new(plain(&["a"]).encode_to_vec().into());
+        request.metadata_mut().insert("authorization", ALICE.parse().unwrap());
+        let mut responses = broker.call("PubSub/PublishStream", request, true).await.unwrap();
+        let ended = loop {
+            match responses.message().await {
+                Ok(message) => assert!(message.is_some(), "the stream ends without an error"),
+                Err(status) => break status,
+            }
+        };
+        assert_eq!(ended.code(), Code::Unavailable, "{ended:?}");
+        let class = vltava_proto::status::refusal_of(&ended).code.class();
+        assert_ne!(class, vltava_model::ErrorClass::GiveUp, "released Rust clients decide by this");
+        broker.close().await;
     })
     .await;
 }

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, membership, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::groups::requests as groups;
@@ -15,7 +15,6 @@ use vltava_broker_services::transactions::{TransactionCoordinators, marker_messa
 use vltava_coordinator::transactions::{self as coordinator, End, Init, Producer, Version};
 use vltava_coordinator::{Commit, CommitOffset, GroupId, OffsetKey, TransactionalId};
 use vltava_model::{ErrorCode, NodeId, Offset, PartitionIndex, ProducerId, Refusal};
-use vltava_proto::v1::transaction_peer_client::TransactionPeerClient;
 use vltava_proto::v1::transactional_producer_server::TransactionalProducer;
 use vltava_proto::v1::{
     FinishTransactionRequest, FinishTransactionResponse, InitTransactionsRequest, InitTransactionsResponse,
@@ -26,7 +25,7 @@ use super::{TransactionService, errors};
 use crate::caller_of;
 
 /// How long to wait for a coordinator on another broker.
-const FORWARD_TIMEOUT: Duration = Duration::from_secs(8);
+pub(super) const FORWARD_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The default of Kafka's `transaction.timeout.ms`.
 const TRANSACTION_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
@@ -63,30 +62,14 @@ impl TransactionalProducer for TransactionService {
     }
 }
 
-/// The coordinator of a transactional id; `None` if it is this broker.
-async fn remote_coordinator(
-    transactions: &TransactionCoordinators,
+/// The coordinator of a transactional id that the caller may use.
+async fn authorised_coordinator(
+    state: &BrokerState,
     caller: &Caller,
     id: &TransactionalId,
-) -> Result<Option<NodeId>, Refusal> {
-    let state = &transactions.state;
+) -> Result<NodeId, Refusal> {
     authorise(caller, Operation::Write, &Resource::TransactionalId(id.as_str()))?;
-    let coordinator = requests::coordinator(state, caller, id).await?;
-    Ok(Some(coordinator).filter(|node| *node != state.node_id))
-}
-
-pub(super) async fn forward<T, F>(
-    state: &BrokerState,
-    coordinator: NodeId,
-    request: impl FnOnce(TransactionPeerClient<Channel>) -> F,
-) -> Result<T, Refusal>
-where
-    F: Future<Output = Result<Response<T>, Status>>,
-{
-    state
-        .peers
-        .request(coordinator, FORWARD_TIMEOUT, |channel| request(TransactionPeerClient::new(channel)))
-        .await
+    requests::coordinator(state, caller, id).await
 }
 
 async fn init(
@@ -95,10 +78,12 @@ async fn init(
     request: InitTransactionsRequest,
 ) -> Result<InitTransactionsResponse, Refusal> {
     let state = &transactions.state;
-    match remote_coordinator(transactions, caller, &(*request.transactional_id).into()).await? {
-        None => init_local(transactions, caller, request).await,
-        Some(node) => forward(state, node, async |mut peer| peer.forward_init(request).await).await,
-    }
+    let node = authorised_coordinator(state, caller, &(*request.transactional_id).into()).await?;
+    let local = async |request: InitTransactionsRequest| init_local(transactions, caller, request).await;
+    let remote = async |route: Route, request: InitTransactionsRequest| {
+        route.transaction_peer().forward_init(request).await
+    };
+    state.peers.dispatch(node, FORWARD_TIMEOUT, request, local, remote).await
 }
 
 /// Initialises a producer whose transactions this broker coordinates.
@@ -125,10 +110,12 @@ async fn finish(
 ) -> Result<FinishTransactionResponse, Refusal> {
     let state = &transactions.state;
     let (id, _) = producer(request.producer.as_ref())?;
-    match remote_coordinator(transactions, caller, &id).await? {
-        None => finish_local(transactions, caller, request).await,
-        Some(node) => forward(state, node, async |mut peer| peer.forward_finish(request).await).await,
-    }
+    let node = authorised_coordinator(state, caller, &id).await?;
+    let local = async |request: FinishTransactionRequest| finish_local(transactions, caller, request).await;
+    let remote = async |route: Route, request: FinishTransactionRequest| {
+        route.transaction_peer().forward_finish(request).await
+    };
+    state.peers.dispatch(node, FORWARD_TIMEOUT, request, local, remote).await
 }
 
 /// Ends a transaction that this broker coordinates.
@@ -158,10 +145,11 @@ async fn offsets(
         authorise(caller, Operation::Read, &Resource::Topic(&requested.topic))?;
     }
     let coordinator = groups::coordinator(state, caller, &group).await?;
-    if coordinator == state.node_id {
-        return commit_offsets_local(transactions, caller, request).await;
-    }
-    forward(state, coordinator, async |mut peer| peer.forward_offsets(request).await).await
+    let local = async |request: SendOffsetsRequest| commit_offsets_local(transactions, caller, request).await;
+    let remote = async |route: Route, request: SendOffsetsRequest| {
+        route.transaction_peer().forward_offsets(request).await
+    };
+    state.peers.dispatch(coordinator, FORWARD_TIMEOUT, request, local, remote).await
 }
 
 /// Commits offsets, in a transaction, for a group that this broker coordinates.

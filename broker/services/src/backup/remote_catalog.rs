@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use prost::Message;
 use tokio::time::Instant;
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::remote_store::{CatalogStatus, RemoteStore};
 use vltava_broker_core::requests::{Caller, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_model::{ErrorCode, Level, PartitionIndex, Refusal};
-use vltava_proto::v1::backup_client::BackupClient;
 use vltava_proto::v1::{Catalog, CatalogGroup, ExportCatalogRequest, ExportGroupsRequest};
 use vltava_remote_log::StoreError;
 use vltava_remote_log::catalog::{CatalogSummary, Catalogs};
@@ -121,17 +120,9 @@ async fn groups_of(groups: &GroupCoordinators, partition: u32) -> Result<Vec<Cat
     let topic = topic.ok_or_else(|| {
         Refusal::new(ErrorCode::CoordinatorNotAvailable, "the group coordinator is not available")
     })?;
-    let exported = match target::leader(state, topic)? {
-        node if node == state.node_id => groups::export(groups, &Caller::node(), request).await?,
-        node => {
-            let call = async |channel| {
-                BackupClient::new(channel)
-                    .max_decoding_message_size(MAX_MESSAGE_BYTES)
-                    .export_groups(request)
-                    .await
-            };
-            state.peers.request(node, RESPONSE_TIMEOUT, call).await?
-        }
-    };
-    Ok(exported.groups)
+    let node = target::leader(state, topic)?;
+    let local = async |request: ExportGroupsRequest| groups::export(groups, &Caller::node(), request).await;
+    let remote =
+        async |route: Route, request: ExportGroupsRequest| route.backup().export_groups(request).await;
+    Ok(state.peers.dispatch(node, RESPONSE_TIMEOUT, request, local, remote).await?.groups)
 }

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::Image;
 use vltava_model::{
     ErrorCode, IncarnationId, NodeId, Offset, PartitionIndex, Refusal, TopicId, TopicPartition,
 };
 use vltava_partition::{CompactedReplica, TombstoneSurvey};
-use vltava_proto::v1::replica_client::ReplicaClient;
 use vltava_proto::v1::{CompactionQuery, DescribeCompactionRequest, DescribeCompactionResponse};
 
 /// How long a broker may take to respond.
@@ -122,12 +122,11 @@ async fn ask(
         broker_id: node.get(),
         partitions: partitions.iter().map(compaction_query).collect(),
     };
-    let response = if node == state.node_id {
-        describe(state, &request)?
-    } else {
-        let call = async |channel| ReplicaClient::new(channel).describe_compaction(request).await;
-        state.peers.request(node, REQUEST_TIMEOUT, call).await?
+    let local = async |request: DescribeCompactionRequest| describe(state, &request);
+    let remote = async |route: Route, request: DescribeCompactionRequest| {
+        route.replica().describe_compaction(request).await
     };
+    let response = state.peers.dispatch(node, REQUEST_TIMEOUT, request, local, remote).await?;
     let ends = response.compacted_end_offsets;
     match IncarnationId::from_slice(&response.incarnation_id) {
         Some(process) if ends.len() == partitions.len() => {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::Instant;
+use vltava_broker_core::retry::Retry;
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::TopicImage;
 use vltava_model::{ErrorCode, NodeId, PartitionIndex, Refusal};
@@ -18,7 +18,6 @@ pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for partitions that are moving or loading.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
-const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 /// An item that coordinators list.
 pub trait ListItem: Send + 'static {
@@ -67,7 +66,7 @@ pub async fn list_cluster<T: ListItem, F>(
 where
     F: Future<Output = Result<ListingPart<T>, Refusal>> + Send + 'static,
 {
-    let deadline = Instant::now() + LISTING_TIMEOUT;
+    let mut retry = Retry::within(LISTING_TIMEOUT);
     let mut listing = Listing::new();
     loop {
         let image = state.image();
@@ -76,11 +75,10 @@ where
             return Ok(Listing::new());
         };
         listing.fetch_missing(topic, &ask).await;
-        if listing.missing.is_none() || Instant::now() >= deadline {
+        if listing.missing.is_none() || !retry.pause().await {
             listing.listed.sort_unstable_by(|a, b| a.id().cmp(b.id()));
             return Ok(listing);
         }
-        tokio::time::sleep(RETRY_BACKOFF).await;
     }
 }
 

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
 use vltava_broker_core::configs;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation};
 use vltava_broker_core::state::BrokerState;
 #[cfg(doc)]
@@ -21,7 +21,6 @@ use vltava_broker_core::state::consumed_offsets::{ConsumedOffset, ConsumedOffset
 use vltava_coordinator::{GroupId, OffsetKey};
 use vltava_model::configs::TopicConfig;
 use vltava_model::{ErrorCode, NodeId, Offset, PartitionIndex, Refusal, TopicId, TopicPartition};
-use vltava_proto::v1::group_peer_client::GroupPeerClient;
 use vltava_proto::v1::{CommittedOffset, GroupCommits, ListCommittedRequest};
 
 use super::{GroupCoordinators, requests};
@@ -168,10 +167,7 @@ async fn list_remote(
         group_ids: groups.iter().map(ToString::to_string).collect(),
         topic_ids: topics.iter().map(|topic| topic.to_bytes().to_vec().into()).collect(),
     };
-    let call = async |channel| {
-        let mut peer = GroupPeerClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        peer.list_committed(request).await
-    };
+    let call = async |route: Route| route.group_peer().list_committed(request).await;
     let response = state.peers.request(node, RESPONSE_TIMEOUT, call).await?;
     Ok(response.groups.into_iter().map(from_proto).collect())
 }

@@ -15,7 +15,7 @@ use vltava_model::{Offset, TopicPartition};
 use vltava_node::metrics::{MetricValue, Sample};
 use vltava_proto::v1::{AbandonedGroup, GroupRates, LagReason};
 
-use super::reader::{Reader, Readers};
+use super::reader::{Reader, Readers, reported_reason};
 use super::{GroupCoordinators, requests, topic};
 
 /// The shortest time between two measurements.
@@ -60,6 +60,7 @@ struct Lag {
     /// How many later offsets a share group has finished.
     finished: u64,
     reader: Reader,
+    reported: LagReason,
     backlog: Backlog,
     /// By how much `offset` has advanced since the measurement before, per second.
     committed_rate: f32,
@@ -181,30 +182,31 @@ async fn measure(groups: &GroupCoordinators, last: &Lags) -> Lags {
     let mut lags = Vec::with_capacity(all.len());
     let mut queries = Vec::with_capacity(all.len());
     for Commit { group, key, position, reader, .. } in all {
-        let Position { committed: OffsetAndMetadata { offset, .. }, finished } = position;
+        let Position { committed: OffsetAndMetadata { offset, metadata, .. }, finished } = position;
         let Some(topic) = image.topic_named(&key.topic) else { continue };
         let partition = topic.topic_partition(key.partition);
         let before = known.get(&(partition, offset)).filter(|before| is_final(before, offset)).copied();
         let from = if before.is_some() { None } else { Some(offset) };
         queries.push(Query { partition, from, client_id: reader.client_id() });
-        lags.push((group, key, partition, (offset, finished), reader, before));
+        lags.push((group, key, partition, (offset, finished, reported_reason(&metadata)), reader, before));
     }
     let found = backlog::measure(state, &queries).await;
     let lags = lags.into_iter().zip(found);
-    let lags = lags.filter_map(|((group, key, partition, (offset, finished), reader, before), found)| {
-        let mut backlog = found?;
-        // Reuse the cached lookup, unless the record was deleted meanwhile.
-        let before =
-            before.filter(|before| before.log_start == backlog.log_start || backlog.log_start <= offset);
-        // A lookup that found no record holds only until the next append.
-        if let Some(before) =
-            before.filter(|before| before.first_record.is_some() || before.end == backlog.end)
-        {
-            backlog.add(before.unread());
-        }
-        let committed_rate = last.committed_rate(&group, &key, offset, now).unwrap_or(0.0);
-        Some(Lag { group, key, partition, offset, finished, reader, backlog, committed_rate })
-    });
+    let lags =
+        lags.filter_map(|((group, key, partition, (offset, finished, reported), reader, before), found)| {
+            let mut backlog = found?;
+            // Reuse the cached lookup, unless the record was deleted meanwhile.
+            let before =
+                before.filter(|before| before.log_start == backlog.log_start || backlog.log_start <= offset);
+            // A lookup that found no record holds only until the next append.
+            if let Some(before) =
+                before.filter(|before| before.first_record.is_some() || before.end == backlog.end)
+            {
+                backlog.add(before.unread());
+            }
+            let committed_rate = last.committed_rate(&group, &key, offset, now).unwrap_or(0.0);
+            Some(Lag { group, key, partition, offset, finished, reader, reported, backlog, committed_rate })
+        });
     Lags {
         all: lags.collect(),
         left_out,
@@ -226,6 +228,10 @@ impl Lag {
         self.backlog.unfinished(self.offset, self.finished)
     }
 
+    fn reason(&self) -> LagReason {
+        self.reader.lag_reason(self.offset, self.reported, &self.backlog)
+    }
+
     fn labels(&self) -> Vec<String> {
         vec![self.group.to_string(), self.key.topic.to_string(), self.key.partition.to_string()]
     }
@@ -243,8 +249,7 @@ impl Lags {
     pub fn active_groups(&self, now_ms: i64) -> Vec<GroupRates> {
         let summarise = |lags: &[Lag]| {
             let age_ms = |lag: &Lag| lag.backlog.age_ms(lag.offset, now_ms).unwrap_or(0);
-            let reasons =
-                lags.iter().map(|lag| (age_ms(lag), lag.reader.lag_reason(lag.offset, &lag.backlog)));
+            let reasons = lags.iter().map(|lag| (age_ms(lag), lag.reason()));
             let oldest = reasons.filter(|(_, reason)| *reason != LagReason::None).max();
             let lag_ms = lags.iter().map(age_ms).max().unwrap_or(0);
             let lacks_age = |lag: &Lag| lag.records() > 0 && lag.backlog.age_ms(lag.offset, now_ms).is_none();
@@ -330,7 +335,7 @@ fn throttle_series(client: &ThrottledClient) -> (Vec<String>, f64) {
 }
 
 fn reason_series(lag: &Lag) -> Option<(Vec<String>, f64)> {
-    let reason = reason_label(lag.reader.lag_reason(lag.offset, &lag.backlog))?;
+    let reason = reason_label(lag.reason())?;
     Some(([lag.labels(), vec![reason.to_owned()]].concat(), lag.records() as f64))
 }
 
@@ -345,6 +350,8 @@ fn reason_label(reason: LagReason) -> Option<&'static str> {
         LagReason::OpenTransaction => Some("open-transaction"),
         LagReason::Throttled => Some("throttled"),
         LagReason::NotFetched => Some("not-fetched"),
+        LagReason::Overdue => Some("overdue-delivery"),
+        LagReason::Skipped => Some("skipped-records"),
     }
 }
 
@@ -368,6 +375,7 @@ mod tests {
             offset: Offset::new(offset),
             finished: 0,
             reader: Reader::NoMembers,
+            reported: LagReason::None,
             backlog: Backlog { timestamp_ms, ..super::super::reader::tests::backlog(10) },
             committed_rate: 0.5,
         };

@@ -16,6 +16,21 @@ const FETCH_IDLE_LIMIT: Duration = Duration::from_secs(30);
 /// The protocol type whose assignments have a known format.
 const CONSUMER: &str = "consumer";
 
+/// The broker of a `PubSub` subscriber reports these reasons in the metadata of its commits. They thus outlast the
+/// member and a move of the coordinator, and need nothing new from a coordinator of an earlier release.
+const REPORTED_REASONS: [(LagReason, &str); 2] =
+    [(LagReason::Overdue, "vltava.overdue-delivery"), (LagReason::Skipped, "vltava.skipped-records")];
+
+/// The metadata of a commit that reports this reason. It is empty for all others.
+pub fn metadata_of(reason: LagReason) -> &'static str {
+    REPORTED_REASONS.iter().find(|(it, _)| *it == reason).map_or("", |(_, metadata)| metadata)
+}
+
+/// The reason that the metadata of a commit reports.
+pub fn reported_reason(metadata: &str) -> LagReason {
+    REPORTED_REASONS.iter().find(|(_, it)| *it == metadata).map_or(LagReason::None, |(reason, _)| *reason)
+}
+
 /// The reader of a partition in a group.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Reader {
@@ -61,17 +76,22 @@ impl Reader {
         }
     }
 
-    /// What keeps it from consuming beyond a committed offset.
-    pub fn lag_reason(&self, committed: Offset, backlog: &Backlog) -> LagReason {
+    /// What keeps it from consuming beyond a committed offset, whose metadata has the `reported` reason.
+    pub fn lag_reason(&self, committed: Offset, reported: LagReason, backlog: &Backlog) -> LagReason {
         let next = backlog.first_record.unwrap_or(committed);
         if backlog.records(committed) == 0 {
             LagReason::None
+        } else if reported == LagReason::Overdue {
+            // This is also why the group may have no members.
+            reported
         } else if *self == Self::NoMembers {
             LagReason::NoMembers
         } else if backlog.last_stable.is_some_and(|stable| stable <= next) {
             LagReason::OpenTransaction
         } else if backlog.is_throttled {
             LagReason::Throttled
+        } else if reported != LagReason::None {
+            reported
         } else if backlog.time_since_fetch >= FETCH_IDLE_LIMIT {
             LagReason::NotFetched
         } else {
@@ -101,7 +121,8 @@ pub(super) mod tests {
     #[test]
     fn lag_reasons_outside_the_readers_control_come_first() {
         let member = Reader::Client("app".into());
-        let reason = |reader: &Reader, at: u64, backlog| reader.lag_reason(Offset::new(at), &backlog);
+        let reason =
+            |reader: &Reader, at: u64, backlog| reader.lag_reason(Offset::new(at), LagReason::None, &backlog);
         assert_eq!(reason(&member, 4, backlog(10)), LagReason::None, "it is only slow");
         assert_eq!(reason(&Reader::NoMembers, 4, backlog(10)), LagReason::NoMembers);
         assert_eq!(reason(&Reader::NoMembers, 10, backlog(10)), LagReason::None, "there is nothing to read");
@@ -117,5 +138,17 @@ pub(super) mod tests {
             LagReason::None,
             "a marker is no lag"
         );
+    }
+
+    #[test]
+    fn a_reported_reason_explains_a_lag() {
+        let reason = |reader: &Reader, at: u64, reported| {
+            reader.lag_reason(Offset::new(at), reported_reason(metadata_of(reported)), &backlog(10))
+        };
+        assert_eq!(reason(&Reader::NoMembers, 4, LagReason::Overdue), LagReason::Overdue);
+        assert_eq!(reason(&Reader::NoMembers, 4, LagReason::Skipped), LagReason::NoMembers);
+        assert_eq!(reason(&Reader::Unknown, 4, LagReason::Skipped), LagReason::Skipped);
+        assert_eq!(reason(&Reader::Unknown, 10, LagReason::Overdue), LagReason::None);
+        assert_eq!(reported_reason("an application's text"), LagReason::None);
     }
 }

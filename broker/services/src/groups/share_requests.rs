@@ -1,12 +1,12 @@
 //! Requests to share groups: of their members, and of the leaders of their partitions.
 
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::{
     ConsumerHeartbeatResult, GroupId, LoadedShareState, MemberId, Owner, ShareHeartbeat, ShareWrite,
 };
-use vltava_model::{ErrorCode, LeaderEpoch, Level, NodeId, PartitionIndex, Refusal, TopicId, TopicPartition};
-use vltava_proto::v1::group_peer_client::GroupPeerClient;
+use vltava_model::{ErrorCode, LeaderEpoch, Level, PartitionIndex, Refusal, TopicId, TopicPartition};
 use vltava_proto::v1::{
     LoadShareStateRequest, LoadShareStateResponse, SharePartitionKey, StoreShareStateRequest,
     StoreShareStateResponse,
@@ -77,13 +77,14 @@ pub async fn load_state(
             leader_epoch: leader_epoch.get(),
             replaced_owner: Some(replaced_owner),
         };
-        let response = match remote_coordinator(state, group).await? {
-            None => load_state_here(groups, &Caller::node(), request).await?,
-            Some(node) => {
-                let call = async |channel| GroupPeerClient::new(channel).load_share_state(request).await;
-                state.peers.request(node, state.options.groups.commit_timeout, call).await?
-            }
+        let node = requests::coordinator(state, &Caller::node(), group).await?;
+        let local =
+            async |request: LoadShareStateRequest| load_state_here(groups, &Caller::node(), request).await;
+        let remote = async |route: Route, request: LoadShareStateRequest| {
+            route.group_peer().load_share_state(request).await
         };
+        let response =
+            state.peers.dispatch(node, state.options.groups.commit_timeout, request, local, remote).await?;
         if !response.has_other_owner {
             let progress = response.progress.map(progress_from_proto);
             return Ok(LoadedShareState { owner: parse_owner(response.owner)?, progress });
@@ -108,19 +109,13 @@ pub async fn store_state(
         records: Some(records_to_proto(&write.records)),
     };
     let state = &groups.state;
-    match remote_coordinator(state, group).await? {
-        None => store_state_here(groups, &Caller::node(), request).await.map(drop),
-        Some(node) => {
-            let call = async |channel| GroupPeerClient::new(channel).store_share_state(request).await;
-            state.peers.request(node, state.options.groups.commit_timeout, call).await.map(drop)
-        }
-    }
-}
-
-/// `None` if it is this broker.
-async fn remote_coordinator(state: &BrokerState, group: &GroupId) -> Result<Option<NodeId>, Refusal> {
-    Ok(Some(requests::coordinator(state, &Caller::node(), group).await?)
-        .filter(|node| *node != state.node_id))
+    let node = requests::coordinator(state, &Caller::node(), group).await?;
+    let local =
+        async |request: StoreShareStateRequest| store_state_here(groups, &Caller::node(), request).await;
+    let remote = async |route: Route, request: StoreShareStateRequest| {
+        route.group_peer().store_share_state(request).await
+    };
+    state.peers.dispatch(node, state.options.groups.commit_timeout, request, local, remote).await.map(drop)
 }
 
 /// [`load_state`] at the coordinator.

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::{BrokerState as RegistrationState, TopicImage};
 use vltava_model::{LeaderEpoch, NodeId, PartitionIndex, Refusal, TopicId, TopicPartition};
-use vltava_proto::v1::mirror_peer_client::MirrorPeerClient;
 use vltava_proto::v1::{
     CheckMirrorSourceRequest, MirrorGroupStatus, MirrorPartitionStatus, MirrorProblem, MirrorTask,
     MirrorTaskRequest, MirrorTaskResponse,
@@ -174,12 +173,7 @@ async fn run_at(
         request.task(),
         MirrorTask::ReadPartitions | MirrorTask::Report | MirrorTask::HoldTransactions
     );
-    let call = async |channel| {
-        MirrorPeerClient::new(channel)
-            .max_decoding_message_size(MAX_MESSAGE_BYTES)
-            .run_mirror_task(request)
-            .await
-    };
+    let call = async |route: Route| route.mirror_peer().run_mirror_task(request).await;
     state.peers.request(node, if is_local { LOCAL_TIMEOUT } else { SYNC_TIMEOUT }, call).await
 }
 
@@ -227,7 +221,7 @@ pub(super) async fn check_source(state: &BrokerState, source: &str) -> Result<St
 
 async fn check_source_at(state: &BrokerState, node: NodeId, source: &str) -> Result<String, Refusal> {
     let request = CheckMirrorSourceRequest { source: source.to_owned() };
-    let call = async |channel| MirrorPeerClient::new(channel).check_mirror_source(request).await;
+    let call = async |route: Route| route.mirror_peer().check_mirror_source(request).await;
     match state.peers.request(node, SYNC_TIMEOUT, call).await {
         Ok(response) => Ok(response.cluster_id),
         Err(refusal) => Err(blocked(format!("broker {node} cannot use the source: {}", refusal.message))),

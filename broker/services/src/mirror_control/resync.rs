@@ -5,12 +5,12 @@
 mod cut_steps;
 mod lost_results;
 mod replacement;
-mod retry;
 mod surplus_topic;
 mod truncation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use vltava_broker_core::configs;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
@@ -33,6 +33,9 @@ use super::topic_sync::TOPICS_PER_STEP;
 use super::transitions::{self, audit, topic_change, transition};
 use super::view::{MirrorView, TopicFilter, blocked, id_bytes, images, names, surplus};
 use super::{MirrorControl, log_starts};
+
+/// How long a step is retried: long enough for an election.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 
 struct Candidate {
     name: String,

@@ -156,14 +156,14 @@ impl ShareSession {
 
     /// Acquires records. Returns when there are some, a partition has an error, or the deadline has passed; without
     /// the partitions that have neither. `grant` is called before reading with the number of bytes, and may allow
-    /// fewer; with 0 before waiting.
+    /// fewer, or end the fetch with `None`; it is called with 0 before waiting.
     ///
     /// It waits for the remote store only while no partition has records, and then at least `remote.fetch.max.wait.ms`.
     pub async fn fetch(
         &self,
         caller: &Caller,
         limits: FetchLimits,
-        mut grant: impl FnMut(usize) -> usize,
+        mut grant: impl FnMut(usize) -> Option<usize>,
     ) -> Vec<Fetched> {
         let (mut queues, mut results) = self.open_queues(caller);
         let state = &self.queues.state;
@@ -188,7 +188,8 @@ impl ShareSession {
             let mut downloads = Downloads::default();
             let is_ready = Instant::now() >= limits.deadline || has_min_bytes(&queues, limits).await;
             if is_ready && let Some(quota) = self.quota(&joined, limits.demand) {
-                let budget = Budget { quota, bytes: grant(limits.bytes), is_unused: true };
+                let Some(bytes) = grant(limits.bytes) else { return results };
+                let budget = Budget { quota, bytes, is_unused: true };
                 results.extend(self.acquire(&queues, budget, &mut downloads).await);
             }
             if !results.is_empty() {

@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::task::JoinSet;
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::peers::Route;
 use vltava_coordinator::GroupId;
 use vltava_model::{NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
-use vltava_proto::v1::group_peer_client::GroupPeerClient;
 use vltava_proto::v1::{DescribeQueuesRequest, DescribedQueue, QueueStatus, UnwrittenDeadLetters};
 
 use super::dead_letters::leaders;
@@ -47,9 +46,8 @@ async fn on(queues: Arc<Queues>, leader: NodeId, group: GroupId) -> Vec<Describe
     if leader == queues.state.node_id {
         return local(&queues, &group).await;
     }
-    let call = async |channel| {
-        let mut peer = GroupPeerClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        peer.describe_queues(DescribeQueuesRequest { group_id: group.to_string() }).await
+    let call = async |route: Route| {
+        route.group_peer().describe_queues(DescribeQueuesRequest { group_id: group.to_string() }).await
     };
     match queues.state.peers.request(leader, RESPONSE_TIMEOUT, call).await {
         Ok(response) => response.queues,

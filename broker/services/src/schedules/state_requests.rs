@@ -1,8 +1,8 @@
 //! Loads and stores the state of a schedule, at the broker that keeps it.
 
+use vltava_broker_core::peers::Route;
 use vltava_metadata::LogCut;
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Refusal, TopicPartition};
-use vltava_proto::v1::schedule_peer_client::SchedulePeerClient;
 use vltava_proto::v1::{
     LoadScheduleStateRequest, ScheduleProgress, StoreScheduleStateRequest, StoredScheduleState,
 };
@@ -42,7 +42,7 @@ pub async fn load(
                 partition: partition.partition.get(),
                 leader_epoch: leader.map(LeaderEpoch::get),
             };
-            let call = async |channel| SchedulePeerClient::new(channel).load_schedule_state(request).await;
+            let call = async |route: Route| route.schedule_peer().load_schedule_state(request).await;
             state.peers.request(node, state.options.groups.commit_timeout, call).await?
         }
     };
@@ -76,7 +76,7 @@ pub async fn store(
         sequence,
         progress: Some(progress),
     };
-    let call = async |channel| SchedulePeerClient::new(channel).store_schedule_state(request).await;
+    let call = async |route: Route| route.schedule_peer().store_schedule_state(request).await;
     state.peers.request(node, state.options.groups.commit_timeout, call).await.map(drop)
 }
 

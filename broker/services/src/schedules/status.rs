@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::peers::Route;
 use vltava_metadata::TopicImage;
 use vltava_model::{NodeId, Offset, PartitionIndex, TopicId, TopicPartition};
 use vltava_node::metrics::{MetricValue, Sample};
-use vltava_proto::v1::scheduled_delivery_client::ScheduledDeliveryClient;
 use vltava_proto::v1::{DeliveryProblem, DescribeScheduleRequest, PartitionSchedule};
 
 use super::{Schedules, Status};
@@ -81,9 +80,11 @@ pub async fn of_topic(schedules: &Arc<Schedules>, topic: &Arc<TopicImage>) -> Ve
 }
 
 async fn on(schedules: Arc<Schedules>, leader: NodeId, topic: Arc<TopicImage>) -> Vec<PartitionSchedule> {
-    let call = async |channel| {
-        let mut peer = ScheduledDeliveryClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        peer.describe_schedule(DescribeScheduleRequest { topic: topic.name.to_string(), here: true }).await
+    let call = async |route: Route| {
+        route
+            .scheduled_delivery()
+            .describe_schedule(DescribeScheduleRequest { topic: topic.name.to_string(), here: true })
+            .await
     };
     let mut partitions = match leader == schedules.state.node_id {
         true => local(&schedules, topic.id),

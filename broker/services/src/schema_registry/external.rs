@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::v1::ListGroupsRequest;
-use vltava_proto::v1::group_admin_client::GroupAdminClient;
 
 use super::topic::read_only;
 use crate::groups::topic::OFFSETS;
@@ -58,10 +57,7 @@ async fn find_group(state: &BrokerState, timeout: Duration) -> Result<Option<Str
     if OFFSETS.find(&state.image()).is_none() {
         return Ok(None);
     }
-    let call = async |channel| {
-        let mut admin = GroupAdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        admin.list_groups(ListGroupsRequest { here: false }).await
-    };
+    let call = async |route: Route| route.group_admin().list_groups(ListGroupsRequest { here: false }).await;
     let listing = state.peers.request(state.node_id, timeout, call).await?;
     let active = listing.groups.into_iter().find(|group| {
         group.protocol_type == PROTOCOL_TYPE && !matches!(group.state.as_str(), "Empty" | "Dead")

@@ -7,14 +7,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
-use vltava_broker_core::requests::schema_log::{self, Freshness, READ_TIMEOUT, RETRY_BACKOFF, SchemaLeader};
+use vltava_broker_core::peers::Route;
+use vltava_broker_core::requests::schema_log::{self, Freshness, READ_TIMEOUT, SchemaLeader};
+use vltava_broker_core::retry::Retry;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::schema_registry::TOPIC;
 use vltava_model::{ErrorClass, ErrorCode, Level, Refusal};
 use vltava_node::outage::Outage;
-use vltava_proto::v1::schema_registry_peer_client::SchemaRegistryPeerClient;
 use vltava_proto::v1::{WriteSchemasRequest, WriteSchemasResponse};
 use vltava_registry::{Error, ErrorCode as RestCode, Registry, Store, StorePolicy};
 
@@ -57,8 +56,7 @@ impl TopicStore {
 
     /// Retries only while the command has certainly not run.
     async fn write_at_leader(&self, command: Bytes) -> Outcome {
-        let deadline = Instant::now() + ELECTION_TIMEOUT;
-        let mut backoff = RETRY_BACKOFF;
+        let mut retry = Retry::within(ELECTION_TIMEOUT);
         loop {
             let refusal = match topic::find_writer(&self.state).await {
                 Ok(leader) => match self.send(leader, command.clone()).await {
@@ -67,10 +65,9 @@ impl TopicStore {
                 },
                 Err(refusal) => refusal,
             };
-            if refusal.code.class() == ErrorClass::GiveUp || Instant::now() >= deadline {
+            if refusal.code.class() == ErrorClass::GiveUp || !retry.pause().await {
                 return Err(refusal);
             }
-            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
@@ -79,10 +76,8 @@ impl TopicStore {
         if leader.node == state.node_id {
             return self.submit(Change::Command(command)).await;
         }
-        let call = async |channel| {
-            let mut peer =
-                SchemaRegistryPeerClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-            peer.write_schemas(WriteSchemasRequest { command }).await
+        let call = async |route: Route| {
+            route.schema_registry_peer().write_schemas(WriteSchemasRequest { command }).await
         };
         let written =
             leader.while_leading(state, state.peers.request(leader.node, WRITE_TIMEOUT, call)).await?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::target::explain;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, inspect};
 use vltava_broker_core::state::BrokerState;
@@ -12,7 +12,6 @@ use vltava_model::epochs::LeaderEpochs;
 use vltava_model::{
     ErrorCode, LeaderEpoch, MetadataOffset, NodeId, Offset, PartitionIndex, Refusal, TopicId, TopicPartition,
 };
-use vltava_proto::v1::store_admin_client::StoreAdminClient;
 use vltava_proto::v1::{DescribeLocalTiersRequest, DescribeLocalTiersResponse, LocalTier, LocalTierQuery};
 use vltava_remote_log::LeaderLogRange;
 use vltava_threads::{joined, offload};
@@ -38,16 +37,11 @@ pub(super) async fn ask(
 ) -> Result<DescribeLocalTiersResponse, Refusal> {
     let count = partitions.len();
     let request = DescribeLocalTiersRequest { metadata_offset: state.image().offset().get(), partitions };
-    if node == state.node_id {
-        return describe(state, &Caller::node(), request).await;
-    }
-    let call = async |channel| {
-        StoreAdminClient::new(channel)
-            .max_decoding_message_size(MAX_MESSAGE_BYTES)
-            .describe_local_tiers(request)
-            .await
+    let local = async |request: DescribeLocalTiersRequest| describe(state, &Caller::node(), request).await;
+    let remote = async |route: Route, request: DescribeLocalTiersRequest| {
+        route.store_admin().describe_local_tiers(request).await
     };
-    let response = state.peers.request(node, RESPONSE_TIMEOUT, call).await?;
+    let response = state.peers.dispatch(node, RESPONSE_TIMEOUT, request, local, remote).await?;
     if response.partitions.len() == count { Ok(response) } else { Err(malformed()) }
 }
 

@@ -12,11 +12,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use vltava_broker_core::peers::Route;
 use vltava_coordinator::transactions::{Add, Producer};
 use vltava_coordinator::{OffsetKey, TransactionalId};
 use vltava_model::{NodeId, Refusal};
 use vltava_proto::v1::AnnouncePartitionsRequest;
-use vltava_proto::v1::transaction_peer_client::TransactionPeerClient;
 
 use super::requests::named_partition;
 use super::{TransactionCoordinators, admission};
@@ -68,6 +68,6 @@ async fn send(
         producer_epoch: producer.epoch.get().into(),
         partitions: partitions.into_iter().map(named_partition).collect(),
     };
-    let call = async |channel| TransactionPeerClient::new(channel).announce_partitions(request).await;
+    let call = async |route: Route| route.transaction_peer().announce_partitions(request).await;
     state.peers.request(leader, RESPONSE_TIMEOUT, call).await.map(drop)
 }

@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation, Resource, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::TransactionalId;
 use vltava_coordinator::transactions::{TransactionRecord, TransactionState, Transactions};
 use vltava_model::{ErrorCode, NodeId, Refusal};
-use vltava_proto::v1::transaction_admin_client::TransactionAdminClient;
 use vltava_proto::v1::{ListTransactionsRequest, ListTransactionsResponse, ListedTransaction};
 
 use super::{TOPIC, TransactionCoordinators, requests};
@@ -79,10 +78,7 @@ async fn list_remote(
     node: NodeId,
     request: ListTransactionsRequest,
 ) -> Result<ListTransactionsResponse, Refusal> {
-    let call = async |channel| {
-        let mut admin = TransactionAdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        admin.list_transactions(request).await
-    };
+    let call = async |route: Route| route.transaction_admin().list_transactions(request).await;
     state.peers.request(node, RESPONSE_TIMEOUT, call).await
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
+use vltava_broker_core::peers::Route;
 pub use vltava_broker_core::requests::markers::MarkerSpec;
 use vltava_broker_core::requests::markers::{self, MarkerTarget};
 use vltava_broker_core::requests::membership::check_level;
@@ -21,11 +22,10 @@ use vltava_metadata::Image;
 use vltava_model::batch::{EndMarker, TransactionResult};
 use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Refusal, TopicPartition};
-use vltava_proto::v1::transaction_peer_client::TransactionPeerClient;
 use vltava_proto::v1::{EndTransactionRequest, EndTransactionResponse};
 
 use super::deleted_topics::{Recipient, TransactionTimes, former_recipients};
-use super::{TransactionCoordinators, group_offsets, marker_messages, relay};
+use super::{TransactionCoordinators, group_offsets, marker_messages};
 use crate::groups::topic::OFFSETS;
 
 const MAX_IN_FLIGHT: usize = 256;
@@ -265,12 +265,10 @@ async fn end_remote(
     partitions: &[MarkerTarget],
 ) -> Vec<Result<(), ErrorCode>> {
     let request = marker_messages::encode(end, partitions);
-    let call = async |channel, relay_to| {
-        TransactionPeerClient::new(channel)
-            .end_transaction(EndTransactionRequest { relay_to, ..request })
-            .await
+    let call = async |route: Route, relay_to: Option<u32>| {
+        route.transaction_peer().end_transaction(EndTransactionRequest { relay_to, ..request }).await
     };
-    match relay::request(state, leader, RESPONSE_TIMEOUT, call).await {
+    match state.peers.request_with_relay_field(leader, RESPONSE_TIMEOUT, call).await {
         Ok(EndTransactionResponse { error_codes }) if error_codes.len() == partitions.len() => {
             error_codes.into_iter().map(marker_messages::read_code).collect()
         }

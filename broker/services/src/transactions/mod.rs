@@ -5,7 +5,6 @@
 //! | [`host`] | one partition's transactional ids: loads them, runs requests on them, stores what changes |
 //! | [`markers`] | ends transactions in their partitions, on all brokers |
 //! | [`marker_messages`] | the marker requests between brokers |
-//! | `relay` | routes requests around a broken link |
 //! | [`job`] | a request to transactional ids |
 //! | [`listing`] | all transactional ids of the cluster, for administrators |
 //! | [`partitions`] | the open transactions of partitions, and their owners |
@@ -32,7 +31,6 @@ pub mod markers;
 pub mod open;
 pub mod partitions;
 pub mod records;
-mod relay;
 pub mod requests;
 
 use std::sync::atomic::AtomicU64;

@@ -6,14 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::offsets::reported_end;
 use vltava_broker_core::requests::read::Isolation;
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, inspect, may, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_commitlog::log::Log;
 use vltava_model::{ErrorCode, NodeId, PartitionIndex, Refusal, TopicPartition};
-use vltava_proto::v1::transaction_admin_client::TransactionAdminClient;
 use vltava_proto::v1::{
     ListOpenTransactionsRequest, ListTransactionsRequest, ListedTransaction, NamedPartition, OpenTransaction,
     PartitionTransactions,
@@ -155,10 +154,7 @@ async fn list_remote(
 ) -> Vec<PartitionTransactions> {
     let count = partitions.len();
     let request = ListOpenTransactionsRequest { partitions, here: true, producer_id };
-    let call = async |channel| {
-        let mut admin = TransactionAdminClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES);
-        admin.list_open_transactions(request).await
-    };
+    let call = async |route: Route| route.transaction_admin().list_open_transactions(request).await;
     match state.peers.request(leader, RESPONSE_TIMEOUT, call).await {
         Ok(response) if response.partitions.len() == count => response.partitions,
         Ok(_) => {

@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::membership::check_level;
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, may, target};
 use vltava_broker_core::state::BrokerState;
@@ -19,13 +20,12 @@ use vltava_coordinator::transactions::{
 use vltava_coordinator::{GroupId, OffsetKey, TransactionalId};
 use vltava_metadata::Image;
 use vltava_model::{ErrorCode, NodeId, PartitionIndex, Refusal};
-use vltava_proto::v1::transaction_peer_client::TransactionPeerClient;
 use vltava_proto::v1::{JoinTransactionRequest, NamedPartition};
 use vltava_transport::client_log;
 
 use super::holds::HoldView;
 use super::job::{Announcement, Job};
-use super::{TOPIC, TransactionCoordinators, check_topic, relay};
+use super::{TOPIC, TransactionCoordinators, check_topic};
 use crate::groups::topic::OFFSETS;
 use crate::limits;
 
@@ -324,12 +324,10 @@ pub async fn join(
         relay_to: None,
         consumed_topics,
     };
-    let call = async |channel, relay_to| {
-        TransactionPeerClient::new(channel)
-            .join_transaction(JoinTransactionRequest { relay_to, ..request })
-            .await
+    let call = async |route: Route, relay_to: Option<u32>| {
+        route.transaction_peer().join_transaction(JoinTransactionRequest { relay_to, ..request }).await
     };
-    relay::request(state, coordinator, RESPONSE_TIMEOUT, call).await.map(drop)
+    state.peers.request_with_relay_field(coordinator, RESPONSE_TIMEOUT, call).await.map(drop)
 }
 
 pub(super) fn named_partition(key: OffsetKey) -> NamedPartition {

@@ -78,7 +78,7 @@ impl Target {
             ),
             None => format!(
                 "several brokers on one host have the gRPC port {port}: give each its own and publish it, or run \
-                 this command in a broker's container"
+                 this command in a broker's container, or give the brokers a listener in `grpc.listener.names`"
             ),
         }
     }

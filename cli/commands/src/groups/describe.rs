@@ -198,6 +198,8 @@ const fn lag_reason(reason: LagReason) -> Option<&'static str> {
         LagReason::OpenTransaction => Some("open-transaction"),
         LagReason::Throttled => Some("throttled"),
         LagReason::NotFetched => Some("not-fetched"),
+        LagReason::Overdue => Some("overdue-delivery"),
+        LagReason::Skipped => Some("skipped-records"),
     }
 }
 

@@ -83,6 +83,8 @@ pub const fn reason_text(reason: LagReason) -> Option<&'static str> {
         LagReason::OpenTransaction => Some("open transaction"),
         LagReason::Throttled => Some("throttled"),
         LagReason::NotFetched => Some("paused or busy"),
+        LagReason::Overdue => Some("overdue delivery"),
+        LagReason::Skipped => Some("skipped records"),
     }
 }
 

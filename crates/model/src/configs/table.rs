@@ -384,7 +384,7 @@ keys! {
         "The number of producer ids, summed over a broker's partitions, above which `vltava cluster health` \
          warns. No producer is forgotten because of it. Kafka has no such config.");
     MAX_CONNECTIONS = broker("max.connections", integer(0, INT), "2147483647", "10000",
-        "The maximum number of connections to a broker's Kafka listeners. Further connections are closed, and \
+        "The maximum number of connections to a broker's Kafka listeners and to those in `grpc.listener.names`. Further connections are closed, and \
          open ones stay. The limit of open files also applies.");
     MAX_CONNECTIONS_PER_IP = broker("max.connections.per.ip", integer(1, INT), "2147483647", "1000",
         "The maximum number of open connections per IP address. Further connections are closed, and open \

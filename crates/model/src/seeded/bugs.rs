@@ -163,4 +163,5 @@ bugs! {
     CountsEvacuatedClocks "ageing" Stalls "evacuated brokers count towards the majority that confirms the time"
     KeepsObsoleteSnapshots "ageing" Stalls "deleted segments leave their producer snapshots"
     NeverRollsIdleLog "ageing" Stalls "only an append rolls a segment for max.compaction.lag.ms"
+    ReleasesUnfinishedPartition "groups" LosesData "a subscriber's partition moves on while it has unacknowledged records"
 }

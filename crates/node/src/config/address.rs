@@ -19,6 +19,8 @@ pub enum ListenerName {
     Kafka(Cow<'static, str>),
     /// Clients and other brokers.
     Grpc,
+    /// gRPC clients, but not other brokers. There may be several, with the names in `grpc.listener.names`.
+    ClientGrpc(Cow<'static, str>),
     /// Other controllers, and brokers.
     Controller,
     /// Health, metrics and the console.
@@ -37,7 +39,7 @@ impl ListenerName {
     /// As written in `listeners`.
     pub fn as_str(&self) -> &str {
         match self {
-            Self::Kafka(name) => name,
+            Self::Kafka(name) | Self::ClientGrpc(name) => name,
             Self::Grpc => "GRPC",
             Self::Controller => "CONTROLLER",
             Self::Http => "HTTP",
@@ -55,6 +57,10 @@ impl ListenerName {
 
     pub const fn is_kafka(&self) -> bool {
         matches!(self, Self::Kafka(_))
+    }
+
+    pub const fn is_client_grpc(&self) -> bool {
+        matches!(self, Self::ClientGrpc(_))
     }
 
     /// Reads a name in any case.
@@ -213,6 +219,11 @@ impl Listeners {
     /// The names of the listeners for Kafka clients.
     pub fn kafka(&self) -> impl Iterator<Item = &ListenerName> {
         self.entries.iter().map(|entry| &entry.name).filter(|name| name.is_kafka())
+    }
+
+    /// The names of the listeners that are only for gRPC clients.
+    pub fn client_grpc(&self) -> impl Iterator<Item = &ListenerName> {
+        self.entries.iter().map(|entry| &entry.name).filter(|name| name.is_client_grpc())
     }
 
     fn entry(&self, name: &ListenerName) -> Option<&Listener> {

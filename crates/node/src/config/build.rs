@@ -211,10 +211,11 @@ impl ConfigBuilder {
         let roles = self.roles();
         let node_id = NodeId::new(u32::try_from(self.integer("node.id")).unwrap_or(0));
         let mut listeners = self.listeners(roles);
+        self.check_grpc_listeners(&listeners, roles, &mut warnings);
         let protocols = self.protocols(&listeners);
         let mut advertised = self.advertised(&listeners);
         if !roles.broker() {
-            for name in listeners.kafka().cloned().collect::<Vec<_>>() {
+            for name in listeners.kafka().chain(listeners.client_grpc()).cloned().collect::<Vec<_>>() {
                 warnings.push(format!("this node is not a broker, so nothing listens at {name}"));
                 listeners.remove(&name);
                 advertised.remove(&name);

@@ -91,7 +91,7 @@ impl ConfigBuilder {
                     let suggestion = suggestion
                         .map_or_else(String::new, |suggestion| format!(", or did you mean {suggestion}?"));
                     let advice = format!(
-                        "add \"{name}:SASL_SSL\" or \"{name}:PLAINTEXT\" there if it is for Kafka's clients{suggestion}"
+                        "add \"{name}:SASL_SSL\" or \"{name}:PLAINTEXT\" there if it is for clients{suggestion}"
                     );
                     self.reject("listeners", format!("{name} is missing in `{KEY}`"), advice);
                 }
@@ -251,7 +251,7 @@ pub(super) fn is_loopback(address: &Address) -> bool {
 pub(super) const fn default_port(name: &ListenerName) -> u16 {
     match name {
         ListenerName::Kafka(_) => 9092,
-        ListenerName::Grpc => 7092,
+        ListenerName::Grpc | ListenerName::ClientGrpc(_) => 7092,
         ListenerName::Controller => 7093,
         ListenerName::Http => 8092,
         ListenerName::SchemaRegistry => 8081,

@@ -13,7 +13,10 @@ impl ConfigBuilder {
         if name == NAME && !self.boolean(ENABLE).unwrap_or_else(|| !self.may_predate_registry()) {
             return ListenerName::Kafka(name.as_str().to_owned().into());
         }
-        name
+        match name {
+            name if self.is_client_grpc(&name) => ListenerName::ClientGrpc(name.as_str().to_owned().into()),
+            name => name,
+        }
     }
 
     pub(super) fn registry_listener_warning(&self) -> Option<String> {

@@ -178,7 +178,9 @@ impl ConfigBuilder {
     fn check_names(&mut self, protocols: &BTreeMap<ListenerName, SecurityProtocol>) {
         for name in self.values.keys().copied().collect::<Vec<_>>() {
             let Some(listener) = names::listener(name) else { continue };
-            if ListenerName::ALL.contains(&listener) || protocols.contains_key(&listener) {
+            if ListenerName::ALL.contains(&listener)
+                || protocols.contains_key(&self.listener_name(listener.clone()))
+            {
                 continue;
             }
             let known = ListenerName::ALL.iter().chain(protocols.keys()).map(ListenerName::as_str);
@@ -209,7 +211,7 @@ impl ConfigBuilder {
     fn protocol_property(&self, listener: &ListenerName) -> &'static str {
         let name_of =
             |entry: &String| entry.split(':').next().and_then(|name| ListenerName::parse(name.trim()).ok());
-        match self.list(PROTOCOLS).iter().filter_map(name_of).any(|name| name == *listener) {
+        match self.list(PROTOCOLS).iter().filter_map(name_of).any(|name| name.as_str() == listener.as_str()) {
             true => PROTOCOLS,
             false => "listeners",
         }

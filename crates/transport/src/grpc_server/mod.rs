@@ -4,12 +4,18 @@
 //! for unread requests grows with the number of streams.
 //!
 //! - `call`: runs one call, and sends its response.
+//! - `send_window`: keeps responses from filling the buffers on a slow link.
+//! - `socket`: notes what arrives from the client.
 //! - `requests`: the open request streams of a connection.
+//! - `inbox`: the unread bytes of one request stream.
 //! - `windows`: the budget, and a connection's part of it.
 //! - `window_size`: decides the size of a window, without I/O.
 
 mod call;
+mod inbox;
 mod requests;
+mod send_window;
+mod socket;
 mod window_size;
 mod windows;
 
@@ -23,7 +29,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use h2::{Ping, PingPong};
 use tokio::sync::watch;
-use tokio::time::{sleep_until, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 use tokio_stream::StreamExt;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
@@ -31,8 +37,10 @@ use tonic::transport::server::Connected;
 
 use crate::preface_deadline::PREFACE_TIMEOUT;
 use crate::{Connection, Incoming};
-pub use call::parse_timeout;
-use requests::OpenRequests;
+pub use call::{StallHandler, StallVerdict, parse_timeout};
+use requests::{COMPACTION_BYTES_MIN, OpenRequests};
+use send_window::SendWindow;
+use socket::{MeteredSocket, ReadMeter};
 use window_size::WINDOW_MIN;
 use windows::ConnectionWindows;
 pub use windows::WindowBudget;
@@ -55,7 +63,7 @@ pub struct GrpcServer {
     pub connection_window: u32,
     /// The largest frame that a client may send, in bytes.
     pub frame_bytes: u32,
-    /// How long a connection is silent before it is pinged, and the timeout of that ping.
+    /// How long a connection is silent before it is pinged. It is closed after twice that silence.
     pub keepalive: Duration,
 }
 
@@ -110,7 +118,8 @@ impl GrpcServer {
     {
         let peer = socket.connect_info();
         let mut stop = pin!(stopping.changed());
-        let handshake = self.builder().handshake::<_, Bytes>(socket);
+        let meter = Arc::new(ReadMeter::new(COMPACTION_BYTES_MIN));
+        let handshake = self.builder().handshake::<_, Bytes>(MeteredSocket { socket, meter: meter.clone() });
         let mut connection = tokio::select! {
             biased;
             _ = &mut stop => return Ok(()),
@@ -118,7 +127,8 @@ impl GrpcServer {
         };
         let requests = Arc::new(OpenRequests::new());
         let pings = connection.ping_pong().expect("a new connection has its handle for pings");
-        let mut unresponsive = pin!(keep_alive(pings, &requests, self.keepalive));
+        let send_window = Arc::new(SendWindow::new());
+        let mut unresponsive = pin!(keep_alive(pings, &meter, &send_window, self.keepalive));
         let mut windows = ConnectionWindows::new(self.windows, requests.clone());
         let mut is_stopping = false;
         poll_fn(|context| {
@@ -131,9 +141,10 @@ impl GrpcServer {
                     Poll::Ready(Some((request, responder))) => {
                         let mut request = request.map(|stream| Body::new(requests.open(stream)));
                         request.extensions_mut().insert(peer.clone());
-                        tokio::spawn(call::run(service.clone(), request, responder));
+                        tokio::spawn(call::run(service.clone(), request, responder, send_window.clone()));
                     }
                     Poll::Ready(None) => return Poll::Ready(Ok(())),
+                    Poll::Pending if meter.is_paused() => meter.resume(requests.compact()),
                     // The connection has to be polled again to send the new window.
                     Poll::Pending if windows.adjust(&mut connection, context) => {}
                     // Polled last, so that a response that arrived while this process was paused counts.
@@ -161,18 +172,41 @@ impl GrpcServer {
     }
 }
 
-/// Pings a connection whenever it has been silent for `interval`. Returns when a ping fails.
-async fn keep_alive(mut pings: PingPong, requests: &OpenRequests, interval: Duration) -> ConnectionError {
+/// Pings a connection when it opens, when its send window is half full, and when it has been silent for `interval`.
+/// Returns when a ping fails. A ping may take any time while other bytes arrive, since its response can be behind them.
+async fn keep_alive(
+    mut pings: PingPong,
+    meter: &ReadMeter,
+    send_window: &SendWindow,
+    interval: Duration,
+) -> ConnectionError {
+    // The first ping has no responses before it, so it measures the link itself.
+    let mut shortest_round_trip = Duration::MAX;
     loop {
-        let last_heard = requests.last_heard();
-        sleep_until(last_heard + interval).await;
-        if requests.last_heard() > last_heard {
-            continue;
+        let bytes = send_window.begin_ping();
+        let sent_at = Instant::now();
+        let deadline = || (sent_at + interval).max(meter.last_heard() + 2 * interval);
+        match before_deadline(deadline, pings.ping(Ping::opaque())).await {
+            Some(Ok(_)) => {}
+            Some(Err(error)) => return error.into(),
+            None => return ConnectionError::KeepaliveTimeout,
         }
-        match timeout(interval, pings.ping(Ping::opaque())).await {
-            Ok(Ok(_)) => requests.record_pong(),
-            Ok(Err(error)) => return error.into(),
-            Err(_) => return ConnectionError::KeepaliveTimeout,
+        let round_trip = sent_at.elapsed();
+        shortest_round_trip = shortest_round_trip.min(round_trip);
+        send_window.confirm(bytes, round_trip - shortest_round_trip);
+        before_deadline(|| meter.last_heard() + interval, send_window.wait_until_ping_is_due()).await;
+    }
+}
+
+/// Runs `work` until a deadline that may be postponed meanwhile.
+async fn before_deadline<T>(deadline: impl Fn() -> Instant, work: impl Future<Output = T>) -> Option<T> {
+    let mut work = pin!(work);
+    loop {
+        let at = deadline();
+        match timeout_at(at, &mut work).await {
+            Ok(output) => return Some(output),
+            Err(_) if deadline() > at => {}
+            Err(_) => return None,
         }
     }
 }

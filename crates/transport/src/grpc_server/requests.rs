@@ -6,19 +6,33 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use h2::{FlowControl, Reason, RecvStream};
+use h2::{FlowControl, RecvStream};
 use http_body::{Body, Frame};
-use tokio::time::Instant;
 use vltava_model::locking::MutexExt;
+
+use super::inbox::Inbox;
+
+/// The bounds of the bytes that a connection reads between two compactions. It gets the upper one while its frames
+/// are large.
+pub(super) const COMPACTION_BYTES_MIN: usize = 8 << 10;
+const COMPACTION_BYTES_MAX: usize = 256 << 10;
+/// Added for each stream, because a compaction visits them all.
+const COMPACTION_BYTES_PER_STREAM: usize = 1 << 10;
 
 /// Shared by a connection's task and the bodies of its requests.
 pub(super) struct OpenRequests(Mutex<RequestState>);
 
 struct RequestState {
     /// By stream id.
-    streams: BTreeMap<u32, FlowControl>,
+    streams: BTreeMap<u32, OpenRequest>,
     recent_bytes: u64,
-    last_heard: Instant,
+    compaction_bytes: usize,
+}
+
+#[derive(Clone)]
+struct OpenRequest {
+    window: FlowControl,
+    inbox: Arc<Mutex<Inbox>>,
 }
 
 /// What a connection needs windows for.
@@ -34,7 +48,7 @@ impl OpenRequests {
         Self(Mutex::new(RequestState {
             streams: BTreeMap::new(),
             recent_bytes: 0,
-            last_heard: Instant::now(),
+            compaction_bytes: COMPACTION_BYTES_MIN,
         }))
     }
 
@@ -45,10 +59,10 @@ impl OpenRequests {
     /// The stream counts as open until its body is dropped.
     pub fn open(self: &Arc<Self>, mut stream: RecvStream) -> RequestBody {
         let id = stream.stream_id().as_u32();
-        let mut state = self.state();
-        state.streams.insert(id, stream.flow_control().clone());
-        state.last_heard = Instant::now();
-        RequestBody { id, stream, requests: self.clone() }
+        let window = stream.flow_control().clone();
+        let request = OpenRequest { window, inbox: Arc::new(Mutex::new(Inbox::new(stream))) };
+        self.state().streams.insert(id, request.clone());
+        RequestBody { id, request, requests: self.clone() }
     }
 
     pub fn demand(&self) -> Demand {
@@ -60,18 +74,21 @@ impl OpenRequests {
         self.state().recent_bytes /= 2;
     }
 
-    /// When the client last showed that it is alive.
-    pub fn last_heard(&self) -> Instant {
-        self.state().last_heard
-    }
-
-    pub fn record_pong(&self) {
-        self.state().last_heard = Instant::now();
+    /// Joins the small unread frames of each stream. Returns how many bytes may arrive before the next call.
+    pub fn compact(&self) -> usize {
+        let mut state = self.state();
+        let small_frames: usize = state.streams.values().map(|it| it.inbox.locked().compact()).sum();
+        // A few small frames are normal among large ones, such as the ends of messages.
+        state.compaction_bytes = match small_frames > state.compaction_bytes / (1 << 10) {
+            true => COMPACTION_BYTES_MIN,
+            false => (2 * state.compaction_bytes).min(COMPACTION_BYTES_MAX),
+        };
+        state.compaction_bytes + state.streams.len() * COMPACTION_BYTES_PER_STREAM
     }
 
     /// The unread bytes that do not fit into `window`, because they arrived before it shrank.
     pub fn excess_bytes(&self, window: u32) -> u64 {
-        let excess = |stream: &FlowControl| (stream.used_capacity() as u64).saturating_sub(window.into());
+        let excess = |it: &OpenRequest| (it.window.used_capacity() as u64).saturating_sub(window.into());
         self.state().streams.values().map(excess).sum()
     }
 
@@ -79,7 +96,7 @@ impl OpenRequests {
     /// bytes are released, so a stream that has none left to read would wait forever.
     pub fn send_window_updates(&self) {
         for stream in self.state().streams.values_mut() {
-            stream.release_capacity(0).expect("only a release of more than was received fails");
+            stream.window.release_capacity(0).expect("only a release of more than was received fails");
         }
     }
 }
@@ -87,7 +104,7 @@ impl OpenRequests {
 /// The body of a request. The client may send as much again as is read from it.
 pub(super) struct RequestBody {
     id: u32,
-    stream: RecvStream,
+    request: OpenRequest,
     requests: Arc<OpenRequests>,
 }
 
@@ -100,23 +117,16 @@ impl Body for RequestBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
-        let data = match ready!(self.stream.poll_data(context)).transpose() {
-            Ok(Some(data)) => data,
-            Ok(None) => return Poll::Ready(None),
-            Err(error) if error.reason() == Some(Reason::NO_ERROR) => return Poll::Ready(None),
-            Err(error) => return Poll::Ready(Some(Err(error))),
-        };
+        let received = self.request.inbox.locked().poll_data(context);
+        let Some(data) = ready!(received).transpose()? else { return Poll::Ready(None) };
         // Counted first, because the release wakes the connection's task, which may then enlarge the window.
-        let mut state = self.requests.state();
-        state.recent_bytes += data.len() as u64;
-        state.last_heard = Instant::now();
-        drop(state);
-        let released = self.stream.flow_control().release_capacity(data.len());
+        self.requests.state().recent_bytes += data.len() as u64;
+        let released = self.request.window.release_capacity(data.len());
         Poll::Ready(Some(released.map(|()| Frame::data(data))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.stream.is_end_stream()
+        self.request.inbox.locked().is_end_stream()
     }
 }
 

@@ -7,11 +7,11 @@ use std::task::Context;
 use futures_util::future::BoxFuture;
 use h2::SendStream;
 use h2::client::{ResponseFuture, SendRequest};
-use http_body_util::BodyExt;
-use tokio::io::DuplexStream;
+use http_body_util::{BodyExt, Full};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 use super::*;
 use crate::{Accept, ByteStream, ConnectionLimits, Listener};
@@ -19,6 +19,8 @@ use crate::{Accept, ByteStream, ConnectionLimits, Listener};
 const BUDGET: u64 = 8 << 20;
 const WINDOW_MAX: u32 = 2 << 20;
 const KEEPALIVE: Duration = Duration::from_secs(5);
+const DOWNLOAD_BYTES: usize = 2 << 20;
+const STALL_MAX: Duration = Duration::from_secs(3);
 static CHUNK: [u8; 8 << 10] = [7; 8 << 10];
 
 struct Pipes(mpsc::UnboundedReceiver<DuplexStream>);
@@ -32,7 +34,8 @@ impl Accept for Pipes {
     }
 }
 
-/// Reads each request to its end, except while it is told to hold requests back.
+/// Reads each request to its end, except while it is told to hold requests back. It responds to [`download`] with
+/// [`DOWNLOAD_BYTES`], which it drops after a stall of [`STALL_MAX`].
 #[derive(Clone)]
 struct Reader {
     is_reading: watch::Sender<bool>,
@@ -49,6 +52,14 @@ impl Service<http::Request<Body>> for Reader {
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        if request.uri().path() == "/download" {
+            let mut response =
+                http::Response::new(Body::new(Full::new(Bytes::from(vec![7_u8; DOWNLOAD_BYTES]))));
+            let verdict =
+                |stall: Duration| if stall < STALL_MAX { StallVerdict::Wait } else { StallVerdict::Reset };
+            response.extensions_mut().insert(StallHandler::new(verdict));
+            return Box::pin(std::future::ready(Ok(response)));
+        }
         let mut is_reading = self.is_reading.subscribe();
         let read_bytes = self.read_bytes.clone();
         Box::pin(async move {
@@ -73,12 +84,16 @@ struct Server {
 
 impl Server {
     fn start() -> Self {
+        Self::with_connection_window(512 << 20)
+    }
+
+    fn with_connection_window(connection_window: u32) -> Self {
         let (pipes, accepted) = mpsc::unbounded_channel();
         let budget = Arc::new(WindowBudget::new(BUDGET, WINDOW_MAX));
         let reader = Reader { is_reading: watch::Sender::new(true), read_bytes: Arc::default() };
         let server = GrpcServer {
             windows: budget.clone(),
-            connection_window: 512 << 20,
+            connection_window,
             frame_bytes: 64 << 10,
             keepalive: KEEPALIVE,
         };
@@ -92,6 +107,18 @@ impl Server {
     fn pipe(&self) -> DuplexStream {
         let (client, server) = tokio::io::duplex(256 << 10);
         self.pipes.send(server).unwrap();
+        client
+    }
+
+    /// A pipe through a proxy with a buffer of megabytes, on a link with these bytes per second in each direction.
+    fn slow_pipe(&self, bytes_per_second: u32) -> DuplexStream {
+        let (proxy_back, server) = tokio::io::duplex(8 << 20);
+        self.pipes.send(server).unwrap();
+        let (client, proxy_front) = tokio::io::duplex(8 << 20);
+        let (from_server, to_server) = tokio::io::split(proxy_back);
+        let (from_client, to_client) = tokio::io::split(proxy_front);
+        tokio::spawn(copy_slowly(from_server, to_client, bytes_per_second));
+        tokio::spawn(copy_slowly(from_client, to_server, bytes_per_second));
         client
     }
 
@@ -122,6 +149,47 @@ impl Server {
 
 fn request() -> http::Request<()> {
     http::Request::post("http://server/call").body(()).unwrap()
+}
+
+fn download() -> http::Request<()> {
+    http::Request::post("http://server/download").body(()).unwrap()
+}
+
+async fn copy_slowly(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    bytes_per_second: u32,
+) -> io::Result<()> {
+    let mut packet = [0; 1500];
+    loop {
+        let length = from.read(&mut packet).await?;
+        if length == 0 {
+            return to.shutdown().await;
+        }
+        sleep(Duration::from_secs(length as u64) / bytes_per_second).await;
+        to.write_all(&packet[..length]).await?;
+    }
+}
+
+/// A client whose windows never limit the server.
+async fn connect_with_large_windows(pipe: DuplexStream) -> (SendRequest<Bytes>, PingPong) {
+    let mut builder = h2::client::Builder::new();
+    builder.initial_window_size(64 << 20).initial_connection_window_size(512 << 20);
+    let (client, mut connection) = builder.handshake::<_, Bytes>(pipe).await.unwrap();
+    let pings = connection.ping_pong().unwrap();
+    tokio::spawn(connection);
+    (client.ready().await.unwrap(), pings)
+}
+
+async fn read_to_end(response: ResponseFuture) -> Result<usize, h2::Error> {
+    let mut body = response.await?.into_body();
+    let mut bytes = 0;
+    while let Some(data) = body.data().await {
+        let length = data?.len();
+        bytes += length;
+        body.flow_control().release_capacity(length)?;
+    }
+    Ok(bytes)
 }
 
 async fn send(stream: &mut SendStream<Bytes>, mut bytes: usize, sent_bytes: &AtomicUsize) {
@@ -243,7 +311,6 @@ async fn a_call_ends_at_its_deadline_and_when_it_is_cancelled() {
 
 #[tokio::test(start_paused = true)]
 async fn a_burst_of_cancelled_calls_leaves_the_connection_open() {
-    use tokio::io::AsyncWriteExt;
     let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
         [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
     };
@@ -286,4 +353,111 @@ async fn a_silent_connection_is_closed() {
         .await
         .unwrap()
         .unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_download_at_256_kbit_delays_the_pings_of_neither_side() {
+    let server = Server::start();
+    let (mut client, mut pings) = connect_with_large_windows(server.slow_pipe(32_000)).await;
+    let began = Instant::now();
+    let response = client.send_request(download(), true).unwrap().0;
+    let pinging = async {
+        loop {
+            sleep(KEEPALIVE).await;
+            let pong = timeout(Duration::from_secs(2), pings.ping(Ping::opaque())).await;
+            if !matches!(pong, Ok(Ok(_))) {
+                return;
+            }
+        }
+    };
+    tokio::select! {
+        bytes = read_to_end(response) => assert_eq!(bytes.unwrap(), DOWNLOAD_BYTES),
+        () = pinging => panic!("a ping failed after {:?}", began.elapsed()),
+    }
+    assert!(began.elapsed() < Duration::from_secs(80), "the link needs 66 s, not {:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_responses_on_a_slow_link_arrive_one_after_another() {
+    let server = Server::start();
+    let (mut client, _pings) = connect_with_large_windows(server.slow_pipe(32_000)).await;
+    let began = Instant::now();
+    let mut downloads = tokio::task::JoinSet::new();
+    for _ in 0..5 {
+        downloads.spawn(read_to_end(client.send_request(download(), true).unwrap().0));
+    }
+    assert_eq!(downloads.join_next().await.unwrap().unwrap().unwrap(), DOWNLOAD_BYTES);
+    assert!(began.elapsed() < Duration::from_secs(80), "one needs 66 s, not {:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_upload_that_nobody_reads_is_a_sign_of_life() {
+    let server = Server::start();
+    server.reader.is_reading.send_replace(false);
+    let (mut client, _pings) = connect_with_large_windows(server.slow_pipe(32_000)).await;
+    // Their windows put half a minute of data before the client's response to a ping.
+    let responses = (0..16).map(|_| server.upload(&mut client, 100 << 10)).collect();
+    sleep(Duration::from_secs(60)).await;
+    server.reader.is_reading.send_replace(true);
+    finish(responses).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_freezes_during_a_download_is_closed_in_time() {
+    let server = Server::start();
+    let (client, connection) = h2::client::handshake(server.slow_pipe(32_000)).await.unwrap();
+    let mut connection = Box::pin(connection);
+    let downloading = async {
+        let mut client = client.ready().await.unwrap();
+        read_to_end(client.send_request(download(), true).unwrap().0).await
+    };
+    let mut downloading = Box::pin(downloading);
+    tokio::select! {
+        _ = &mut connection => panic!("the connection has ended"),
+        _ = &mut downloading => panic!("the download has ended"),
+        () = sleep(Duration::from_secs(20)) => {}
+    }
+    let frozen_at = Instant::now();
+    server.stop.send_replace(());
+    server.task.await.unwrap();
+    assert!((8..=10).contains(&frozen_at.elapsed().as_secs()), "{:?}", frozen_at.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_stall_handler_resets_only_the_response_that_is_not_read() {
+    let server = Server::start();
+    let mut builder = h2::client::Builder::new();
+    builder.initial_connection_window_size(512 << 20);
+    let (client, connection) = builder.handshake::<_, Bytes>(server.pipe()).await.unwrap();
+    tokio::spawn(connection);
+    let mut client = client.ready().await.unwrap();
+    let unread = client.send_request(download(), true).unwrap().0;
+    let mut client = client.ready().await.unwrap();
+    let late = client.send_request(download(), true).unwrap().0;
+    sleep(STALL_MAX / 2).await;
+    assert_eq!(read_to_end(late).await.unwrap(), DOWNLOAD_BYTES);
+    sleep(STALL_MAX).await;
+    assert_eq!(read_to_end(unread).await.unwrap_err().reason(), Some(h2::Reason::INTERNAL_ERROR));
+}
+
+#[tokio::test(start_paused = true)]
+async fn held_back_streams_of_tiny_frames_keep_their_connection_and_their_bytes() {
+    const STREAMS: usize = 20;
+    const FRAMES: usize = 1000;
+    // The library closes a connection whose unread frames cost half of its window, at 256 bytes each.
+    let server = Server::with_connection_window(2 << 20);
+    let mut client = server.connect().await;
+    server.reader.is_reading.send_replace(false);
+    let mut responses = Vec::new();
+    for _ in 0..STREAMS {
+        let (response, mut stream) = client.send_request(request(), false).unwrap();
+        for frame in 1..=FRAMES {
+            stream.send_data(Bytes::from_static(&CHUNK[..20]), frame == FRAMES).unwrap();
+        }
+        responses.push(response);
+        settle().await;
+    }
+    server.reader.is_reading.send_replace(true);
+    finish(responses).await;
+    assert_eq!(server.reader.read_bytes.load(Ordering::Relaxed), STREAMS * FRAMES * 20);
 }

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use tokio::time::{Instant, Sleep};
 
 use super::requests::OpenRequests;
+use super::socket::MeteredSocket;
 use super::window_size::{Supply, WINDOW_MIN, next_window};
-use crate::Connection;
 
 /// The half-life of a connection's demand, and the longest time until it notices the demand of others.
 const TICK: Duration = Duration::from_secs(1);
@@ -76,7 +76,7 @@ impl ConnectionWindows {
     /// settings to send.
     pub fn adjust(
         &mut self,
-        connection: &mut h2::server::Connection<Connection, Bytes>,
+        connection: &mut h2::server::Connection<MeteredSocket, Bytes>,
         context: &mut Context<'_>,
     ) -> bool {
         let demand = self.requests.demand();

@@ -6,12 +6,13 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 use vltava_broker_core::requests::append::max_batch_bytes;
 use vltava_broker_core::requests::{Caller, target};
+use vltava_broker_core::retry::Retry;
 use vltava_model::batch::{Batch, BatchError};
 use vltava_model::{ErrorCode, Offset, Refusal};
 use vltava_proto::v1::FetchRequest;
 
 use super::outcome::BatchFailure;
-use crate::pubsub::leader::{PartitionLeader, RETRY_BACKOFF};
+use crate::pubsub::leader::PartitionLeader;
 
 /// Several times as long as the election after a leader has frozen.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
@@ -34,7 +35,7 @@ impl BatchAppender<'_> {
         let began = Instant::now();
         let limit = began + RETRY_TIME_MAX;
         let deadline = self.deadline.map_or(limit, |deadline| deadline.min(limit));
-        let mut backoff = RETRY_BACKOFF;
+        let mut retry = Retry::until(deadline);
         let mut is_in_doubt = false;
         loop {
             let attempt = async {
@@ -50,14 +51,12 @@ impl BatchAppender<'_> {
             };
             is_in_doubt |= may_be_stored(refusal.code);
             let is_retriable = self.leader.is_retriable(&refusal);
-            let retry_at = Instant::now() + backoff.next_delay_with_jitter(rand::random());
             let is_blocking = !is_in_doubt
-                && retry_at >= began + RETRY_TIME_MIN
+                && began.elapsed() >= RETRY_TIME_MIN
                 && self.leader.state.relay_memory.is_short_for_grpc_records();
-            if !is_retriable || is_blocking || retry_at >= deadline {
+            if !is_retriable || is_blocking || !retry.pause().await {
                 return Err(self.explain(BatchFailure { refusal, is_retriable, is_in_doubt }));
             }
-            tokio::time::sleep_until(retry_at).await;
         }
     }
 

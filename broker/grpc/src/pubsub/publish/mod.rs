@@ -10,6 +10,7 @@
 //! | [`batching`] | combines the records of several requests for one partition |
 //! | [`outcome`] | the response to a request |
 //! | [`partitioning`] | divides a request's records among the partitions |
+//! | [`screening`] | finds invalid records before anything is stored |
 //! | [`token`], [`producers`] | the producer epochs of requests with and without tokens |
 
 mod appender;
@@ -18,6 +19,7 @@ mod outcome;
 mod partitioning;
 mod producers;
 mod publisher;
+mod screening;
 mod stream;
 mod token;
 

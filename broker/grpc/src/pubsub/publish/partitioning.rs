@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use vltava_model::PartitionIndex;
 use vltava_model::batch::{BatchBuilder, Compression, RecordHeader, record_len_bound};
 use vltava_model::key_hash::partition_of_key;
+use vltava_model::{PartitionIndex, Refusal};
 use vltava_proto::v1::PlainRecords;
 
+use super::screening::RecordScreen;
 use crate::plain::RecordsError;
 
 /// Records without a key move to the next partition after this many bytes of values.
@@ -20,6 +21,8 @@ pub struct RecordGroup {
     /// Their positions in the request.
     pub indexes: Vec<u32>,
     pub has_client_timestamps: bool,
+    /// Why they are not sent. `records` is then empty.
+    pub refusal: Option<Refusal>,
 }
 
 impl RecordGroup {
@@ -29,6 +32,7 @@ impl RecordGroup {
             records: BatchBuilder::new(Compression::None),
             indexes: Vec::new(),
             has_client_timestamps: false,
+            refusal: None,
         }
     }
 }
@@ -44,13 +48,20 @@ pub struct Partitioner<'a> {
 
 impl Partitioner<'_> {
     /// Returns each partition's groups in order. Records without a timestamp get `now_ms`.
-    pub fn divide(&self, records: &PlainRecords, now_ms: i64) -> Result<Vec<RecordGroup>, RecordsError> {
+    pub fn divide(
+        &self,
+        records: &PlainRecords,
+        mut screen: Option<RecordScreen<'_>>,
+        now_ms: i64,
+    ) -> Result<Vec<RecordGroup>, RecordsError> {
         let mut groups = Vec::new();
         let mut open = BTreeMap::new();
+        let mut rejected = BTreeMap::new();
         let mut sticky = self.next_available(self.first_keyless_partition);
         let mut sticky_bytes = 0;
         for (index, record) in (0..).zip(records.records()) {
-            let record = record?;
+            let mut record = record?;
+            let headers = std::mem::take(&mut record.headers);
             let key = record.key.as_deref();
             let value = record.value.as_deref();
             let partition = key.map_or(sticky, |key| partition_of_key(key, self.partition_count));
@@ -61,8 +72,17 @@ impl Partitioner<'_> {
                     sticky_bytes = 0;
                 }
             }
-            let headers: Vec<_> =
-                record.headers.into_iter().map(|it| RecordHeader::new(it.key, it.value)).collect();
+            let headers: Vec<_> = headers.into_iter().map(|it| RecordHeader::new(it.key, it.value)).collect();
+            if let Some(screen) = &mut screen
+                && let Some(rejection) = screen.check(&record, &headers)?
+            {
+                let group = rejected.entry((rejection, partition)).or_insert_with(|| RecordGroup {
+                    refusal: Some(screen.refusal(rejection, index)),
+                    ..RecordGroup::new(partition)
+                });
+                group.indexes.push(index);
+                continue;
+            }
             let group = open.entry(partition).or_insert_with(|| RecordGroup::new(partition));
             let bytes = group.records.encoded_len_estimate() + record_len_bound(key, value, &headers);
             if bytes > self.group_bytes_max && !group.records.is_empty() {
@@ -72,7 +92,7 @@ impl Partitioner<'_> {
             group.has_client_timestamps |= record.timestamp_ms.is_some();
             group.indexes.push(index);
         }
-        groups.extend(open.into_values());
+        groups.extend(open.into_values().chain(rejected.into_values()));
         Ok(groups)
     }
 
@@ -84,6 +104,7 @@ impl Partitioner<'_> {
 
 #[cfg(test)]
 mod tests {
+    use vltava_model::configs::{CleanupPolicy, TopicConfig};
     use vltava_proto::v1::Record;
 
     use super::*;
@@ -105,7 +126,7 @@ mod tests {
             value: Some(vec![0; *size].into()),
             ..Record::default()
         };
-        let groups = partitioner.divide(&sizes.iter().map(record).collect(), 1).unwrap();
+        let groups = partitioner.divide(&sizes.iter().map(record).collect(), None, 1).unwrap();
         groups.into_iter().map(|group| (group.partition.get(), group.indexes)).collect()
     }
 
@@ -122,6 +143,34 @@ mod tests {
             divide(&small, Some("abc"), &[300, 300, 5000, 300]),
             [(3, vec![0, 1]), (3, vec![2]), (3, vec![3])]
         );
+    }
+
+    #[test]
+    fn an_invalid_record_fails_alone_and_no_record_of_its_key_overtakes_it() {
+        let record = |(key, size): (Option<&'static str>, usize)| Record {
+            key: key.map(Into::into),
+            value: Some(vec![0; size].into()),
+            ..Record::default()
+        };
+        let (a, b) = (Some("a"), Some("b"));
+        // Record 5 fills a batch exactly.
+        let mut records = [(a, 1), (a, 930), (b, 1), (a, 1), (None, 1), (b, 929), (b, 1), (b, 1)].map(record);
+        records[6].timestamp_ms = Some(12);
+        let cleanup = CleanupPolicy { delete: false, compact: true };
+        let config = TopicConfig { cleanup, timestamp_after_max_ms: 10, ..TopicConfig::default() };
+        let screen = RecordScreen::new(&config, 1000, Some(1));
+        let single = Partitioner { partition_count: 1, ..ALL };
+        let groups = single.divide(&records.into_iter().collect(), Some(screen), 1).unwrap();
+        let outcomes: Vec<_> =
+            groups.iter().map(|it| (it.refusal.as_ref().map(|it| it.code.name()), &it.indexes[..])).collect();
+        let expected = [
+            (None, &[0, 2, 5][..]),
+            (Some("MESSAGE_TOO_LARGE"), &[1]),
+            (Some("INVALID_RECORD"), &[4]),
+            (Some("INVALID_TIMESTAMP"), &[6]),
+            (Some("OPERATION_NOT_ATTEMPTED"), &[3, 7]),
+        ];
+        assert_eq!(outcomes, expected);
     }
 
     #[test]

@@ -20,9 +20,10 @@ use vltava_proto::v1::PlainRecords;
 
 use super::appender::BatchAppender;
 use super::batching::append_in_order;
-use super::outcome::RequestOutcome;
+use super::outcome::{BatchFailure, RequestOutcome};
 use super::partitioning::{Partitioner, RecordGroup};
 use super::producers::{ProducerPool, new_producer, next_epoch};
+use super::screening::RecordScreen;
 use super::token::PublishToken;
 use crate::message_memory::MessageMemory;
 use crate::pubsub::leader::PartitionLeader;
@@ -152,6 +153,8 @@ impl Publisher {
         token: Option<PublishToken>,
     ) -> Result<Vec<RecordGroup>, Refusal> {
         let now_ms = self.state.clock.now_ms();
+        let config = self.state.topic_config(topic.id);
+        let max = max_batch_bytes(&self.state, &config);
         let Some(token) = token else {
             let partitioner = Partitioner {
                 partition_count: topic.partition_count(),
@@ -159,7 +162,11 @@ impl Publisher {
                 is_available: &|index| topic.partition(index).is_some_and(|it| it.leader.is_some()),
                 group_bytes_max: self.batch_bytes(topic.id),
             };
-            return Ok(partitioner.divide(records, now_ms)?);
+            return Ok(partitioner.divide(
+                records,
+                Some(RecordScreen::new(&config, max, self.state.clock.confirmed_ms())),
+                now_ms,
+            )?);
         };
         // Nothing here may depend on leaders or configs, which can change before a retry.
         let partitioner = Partitioner {
@@ -168,8 +175,7 @@ impl Publisher {
             is_available: &|_| true,
             group_bytes_max: usize::MAX,
         };
-        let groups = partitioner.divide(records, now_ms)?;
-        let max = max_batch_bytes(&self.state, &self.state.topic_config(topic.id));
+        let groups = partitioner.divide(records, None, now_ms)?;
         if let Some(group) = groups.iter().find(|group| group.records.encoded_len_estimate() > max) {
             let bytes = group.records.encoded_len_estimate();
             let message = format!(
@@ -216,6 +222,11 @@ impl Publisher {
             let record_count = request.groups.iter().map(|group| group.indexes.len()).sum();
             outcomes.push(RequestOutcome::new(record_count, request.next_token.clone()));
             for group in &request.groups {
+                if let Some(refusal) = group.refusal.clone() {
+                    let failure = BatchFailure { refusal, is_retriable: false, is_in_doubt: false };
+                    outcomes[index].record(group, Err(failure));
+                    continue;
+                }
                 let partition = TopicPartition::new(request.topic, group.partition);
                 partitions.entry(partition).or_default().push(RoundEntry { request: index, group });
             }

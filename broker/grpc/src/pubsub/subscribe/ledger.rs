@@ -3,47 +3,78 @@
 //! Records are delivered only under a *lease*, which starts when a successful commit was sent. A commit is
 //! replicated, so unlike an open stream it proves that both the member and its coordinator are current. An idle
 //! subscriber lets its lease expire, and writes nothing.
+//!
+//! A revoked partition is released only when all its deliveries are acknowledged, because the subscriber would
+//! otherwise process them at the same time as the next owner.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vltava_broker_services::groups::reader::{metadata_of, reported_reason};
+use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Offset, TopicPartition};
+use vltava_proto::pubsub::NoticeKind;
 use vltava_proto::v1::subscribe_request::Action;
-use vltava_proto::v1::{CommitOffsets, NamedPartition, OffsetCommit, ReleasePartitions};
+use vltava_proto::v1::{
+    AssignedPartition, CommitOffsets, LagReason, NamedPartition, OffsetCommit, ReleasePartitions,
+};
+
+use super::notices::{NoticeQueue, notice};
+use super::pace::Work;
+use super::window::{Allowance, DeliveryWindow};
 
 /// The shortest time between commits of acknowledged records.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 /// A message with this many partitions stays below the coordinator's size limit.
 const MESSAGE_PARTITIONS_MAX: usize = 1000;
+/// How long skipped records are reported as the reason for a lag.
+const SKIP_REPORT_TIME: Duration = Duration::from_secs(600);
 
 struct PartitionProgress {
     topic: Arc<str>,
     /// The offset after the delivered records; `None` until the start position is known.
     position: Option<Offset>,
-    /// The first offset of each unacknowledged delivery, by its id.
-    unacknowledged: BTreeMap<u64, Offset>,
+    /// The ids of its unacknowledged deliveries.
+    unacknowledged: BTreeSet<u64>,
+    /// Whether its next record was overdue, also on an earlier stream.
+    is_overdue: bool,
+    skipped_at: Option<Instant>,
 }
 
-struct OpenDelivery {
-    partition: TopicPartition,
-    records: usize,
+impl PartitionProgress {
+    fn lag_reason(&self, now: Instant) -> LagReason {
+        if self.is_overdue {
+            LagReason::Overdue
+        } else if self.skipped_at.is_some_and(|at| now < at + SKIP_REPORT_TIME) {
+            LagReason::Skipped
+        } else {
+            LagReason::None
+        }
+    }
+}
+
+/// The unacknowledged part of a delivery.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct OpenDelivery {
+    pub partition: TopicPartition,
+    pub first: Offset,
+    pub last: Offset,
+    pub work: Work,
 }
 
 pub struct DeliveryLedger {
-    unacknowledged_max: usize,
-    acknowledge_timeout: Duration,
+    pub notices: NoticeQueue,
+    window: DeliveryWindow,
     lease: Duration,
     partitions: BTreeMap<TopicPartition, PartitionProgress>,
-    /// When each revoked partition is released even though deliveries are unacknowledged.
-    revoked: BTreeMap<TopicPartition, Instant>,
+    revoked: BTreeSet<TopicPartition>,
     uncommitted: BTreeSet<TopicPartition>,
     deliveries: BTreeMap<u64, OpenDelivery>,
     last_delivery: u64,
-    unacknowledged_records: usize,
-    /// When the oldest delivery is overdue.
-    acknowledge_deadline: Option<Instant>,
+    /// Since when the oldest delivery has been the oldest, without progress.
+    oldest_since: Instant,
     /// For each commit in flight, the end of the lease that its success grants.
     commits: VecDeque<Option<Instant>>,
     next_commit: Instant,
@@ -51,43 +82,59 @@ pub struct DeliveryLedger {
 }
 
 impl DeliveryLedger {
-    pub fn new(
-        unacknowledged_max: usize,
-        acknowledge_timeout: Duration,
-        lease: Duration,
-        now: Instant,
-    ) -> Self {
+    pub fn new(window: DeliveryWindow, notices: NoticeQueue, lease: Duration, now: Instant) -> Self {
         Self {
-            unacknowledged_max,
-            acknowledge_timeout,
+            notices,
+            window,
             lease,
             partitions: BTreeMap::new(),
-            revoked: BTreeMap::new(),
+            revoked: BTreeSet::new(),
             uncommitted: BTreeSet::new(),
             deliveries: BTreeMap::new(),
             last_delivery: 0,
-            unacknowledged_records: 0,
-            acknowledge_deadline: None,
+            oldest_since: now,
             commits: VecDeque::new(),
             next_commit: now,
             lease_end: None,
         }
     }
 
-    pub fn assign(&mut self, partition: TopicPartition, topic: Arc<str>, committed: Option<Offset>) {
-        self.partitions.insert(
-            partition,
-            PartitionProgress { topic, position: committed, unacknowledged: BTreeMap::new() },
-        );
+    pub fn assign(&mut self, partition: TopicPartition, assigned: &AssignedPartition) {
+        let progress = PartitionProgress {
+            topic: assigned.topic.as_str().into(),
+            position: assigned.committed_offset.map(Offset::new),
+            unacknowledged: BTreeSet::new(),
+            is_overdue: reported_reason(&assigned.metadata) == LagReason::Overdue,
+            skipped_at: None,
+        };
+        self.partitions.insert(partition, progress);
+        self.notices.push(notice(NoticeKind::Assigned, &assigned.topic, partition));
     }
 
     /// The caller delivers no more of the partition's records.
-    pub fn revoke(&mut self, partition: TopicPartition, now: Instant) {
-        self.revoked.insert(partition, now + self.acknowledge_timeout);
+    pub fn revoke(&mut self, partition: TopicPartition) {
+        if let Some(progress) = self.partitions.get(&partition) {
+            self.revoked.insert(partition);
+            self.notices.push(notice(NoticeKind::Revoking, &progress.topic, partition));
+        }
     }
 
+    /// Adds notices for the partitions that have lost or regained their leader.
+    pub fn check_leaders(&mut self, has_leader: impl Fn(TopicPartition) -> bool) {
+        if self.notices.is_enabled {
+            for (partition, progress) in &self.partitions {
+                self.notices.set_online(&progress.topic, *partition, has_leader(*partition));
+            }
+        }
+    }
+
+    pub fn partition_count(&self) -> usize {
+        self.partitions.len()
+    }
+
+    /// Empty for a partition that is not assigned.
     pub fn topic(&self, partition: TopicPartition) -> &str {
-        &self.partitions[&partition].topic
+        self.partitions.get(&partition).map_or("", |it| &it.topic)
     }
 
     fn progress(&mut self, partition: TopicPartition) -> &mut PartitionProgress {
@@ -109,73 +156,125 @@ impl DeliveryLedger {
         self.uncommitted.insert(partition);
     }
 
-    /// How many of a partition's `available` records may be delivered now. If only the lease is missing, a commit
+    /// Passes records that should have been delivered.
+    pub fn skip_records(&mut self, partition: TopicPartition, next: Offset, now: Instant) {
+        self.skip_to(partition, next);
+        let progress = self.progress(partition);
+        progress.is_overdue = false;
+        progress.skipped_at = Some(now);
+    }
+
+    /// How much of a partition's `available` records may be delivered now. If only the lease is missing, a commit
     /// becomes due that renews it.
-    pub fn allow(&mut self, partition: TopicPartition, available: usize, now: Instant) -> usize {
-        // Filling the window exactly would make the deliveries smaller and smaller.
-        let count = available.min((self.unacknowledged_max / 4).max(1));
-        if self.unacknowledged_records + count > self.unacknowledged_max {
-            return 0;
-        }
-        if self.lease_end.is_some_and(|end| now < end) {
-            return count;
+    pub fn allow(&mut self, partition: TopicPartition, available: usize, now: Instant) -> Allowance {
+        let allowance = self.window.allow(available, now);
+        if matches!(allowance, Allowance::Later(_)) || self.lease_end.is_some_and(|end| now < end) {
+            return allowance;
         }
         if self.commits.is_empty() {
             self.uncommitted.insert(partition);
             self.next_commit = now;
         }
-        0
+        Allowance::Later(None)
     }
 
-    /// Records a delivery of the records in `offsets`, and returns its id.
-    pub fn deliver(
-        &mut self,
-        partition: TopicPartition,
-        offsets: std::ops::Range<Offset>,
-        records: usize,
-        now: Instant,
-    ) -> u64 {
+    pub fn next_delivery_id(&self) -> u64 {
+        self.last_delivery + 1
+    }
+
+    /// Records a delivery after which the partition continues at `next`, and returns its id.
+    pub fn deliver(&mut self, delivery: OpenDelivery, next: Offset, now: Instant) -> u64 {
         self.last_delivery += 1;
         let id = self.last_delivery;
-        let progress = self.progress(partition);
-        progress.unacknowledged.insert(id, offsets.start);
-        progress.position = Some(offsets.end);
-        self.deliveries.insert(id, OpenDelivery { partition, records });
-        self.unacknowledged_records += records;
-        self.acknowledge_deadline.get_or_insert(now + self.acknowledge_timeout);
+        let progress = self.progress(delivery.partition);
+        progress.unacknowledged.insert(id);
+        progress.position = Some(next);
+        if self.deliveries.is_empty() {
+            self.oldest_since = now;
+        }
+        self.deliveries.insert(id, delivery);
+        self.window.record_delivery(id, delivery.work, now);
         id
     }
 
     /// Returns `false` if no delivery has had this id.
     pub fn acknowledge(&mut self, id: u64, now: Instant) -> bool {
-        let Some(delivery) = self.deliveries.remove(&id) else { return id <= self.last_delivery };
-        self.unacknowledged_records -= delivery.records;
-        let oldest = self.deliveries.keys().next();
-        if oldest.is_none_or(|oldest| *oldest > id) {
-            self.acknowledge_deadline = oldest.map(|_| now + self.acknowledge_timeout);
-        }
-        // The partition may have been released, and even assigned again.
-        if let Some(progress) = self.partitions.get_mut(&delivery.partition)
-            && progress.unacknowledged.remove(&id).is_some()
-        {
-            self.uncommitted.insert(delivery.partition);
-        }
-        true
+        self.finish(id, Offset::MAX, now);
+        id <= self.last_delivery
     }
 
-    /// The delivery that has exceeded the acknowledgement timeout.
-    pub fn overdue_delivery(&self, now: Instant) -> Option<u64> {
-        self.acknowledge_deadline
-            .filter(|deadline| *deadline <= now)
-            .and(self.deliveries.keys().next().copied())
+    /// Acknowledges a partition's records up to and including `offset`. Returns `false` if they are not delivered yet.
+    pub fn acknowledge_offset(&mut self, partition: TopicPartition, offset: Offset, now: Instant) -> bool {
+        // A released partition had no unacknowledged records, so this is a repetition.
+        let Some(progress) = self.partitions.get(&partition) else { return true };
+        let open = progress.unacknowledged.iter().map(|id| (*id, &self.deliveries[id]));
+        // After a reset of the offset, the position can be before records that were delivered.
+        let is_delivered =
+            progress.position.is_some_and(|it| offset < it) || open.clone().any(|(_, it)| offset <= it.last);
+        if is_delivered {
+            let ids: Vec<_> = open.take_while(|(_, it)| it.first <= offset).map(|(id, _)| id).collect();
+            ids.into_iter().for_each(|id| self.finish(id, offset, now));
+        }
+        is_delivered
+    }
+
+    /// Acknowledges the records of one delivery up to and including `offset`.
+    fn finish(&mut self, id: u64, offset: Offset, now: Instant) {
+        let Some(&OpenDelivery { partition, last, work, .. }) = self.deliveries.get(&id) else { return };
+        if self.deliveries.keys().next() == Some(&id) {
+            self.oldest_since = now;
+            self.window.reset_timeout();
+        }
+        // Gaps between the offsets make this an overestimate, which keeps the limit on unacknowledged records.
+        let records = work.records.min(last.get().saturating_sub(offset.get()) as usize);
+        let rest = Work { records, bytes: work.bytes * records / work.records };
+        self.window.record_acknowledgement(id, work.minus(rest), now);
+        if records == 0 {
+            self.deliveries.remove(&id);
+        } else {
+            let first = Offset::new(offset.get() + 1);
+            self.deliveries.insert(id, OpenDelivery { partition, first, last, work: rest });
+        }
+        let Some(progress) = self.partitions.get_mut(&partition) else { return };
+        progress.is_overdue &= progress.unacknowledged.first() != Some(&id);
+        if records == 0 {
+            progress.unacknowledged.remove(&id);
+        }
+        self.uncommitted.insert(partition);
+    }
+
+    /// The oldest unacknowledged delivery, and its id.
+    pub fn oldest_delivery(&self) -> Option<(u64, OpenDelivery)> {
+        self.deliveries.first_key_value().map(|(id, delivery)| (*id, *delivery))
+    }
+
+    pub fn open_deliveries(&self) -> impl Iterator<Item = &OpenDelivery> {
+        self.deliveries.values()
+    }
+
+    fn acknowledge_deadline(&self) -> Option<Instant> {
+        (!self.deliveries.is_empty()).then(|| self.oldest_since + self.window.timeout())
+    }
+
+    /// Whether the oldest delivery has exceeded the acknowledgement timeout. The next commit then reports that.
+    pub fn check_overdue(&mut self, now: Instant) -> bool {
+        let is_overdue = self.acknowledge_deadline().is_some_and(|deadline| deadline <= now);
+        if let Some((_, OpenDelivery { partition, .. })) = self.oldest_delivery().filter(|_| is_overdue)
+            && let Some(progress) = self.partitions.get_mut(&partition)
+        {
+            progress.is_overdue = true;
+            self.uncommitted.insert(partition);
+        }
+        is_overdue
     }
 
     /// The commits and releases that are due, for the coordinator.
     pub fn take_actions(&mut self, now: Instant) -> Vec<Action> {
-        let finished = self.revoked.extract_if(.., |partition, deadline| {
-            *deadline <= now || self.partitions.get(partition).is_none_or(|it| it.unacknowledged.is_empty())
+        let finished = self.revoked.extract_if(.., |partition| {
+            self.partitions[partition].unacknowledged.is_empty()
+                || !seeded(SeededBug::ReleasesUnfinishedPartition)
         });
-        let finished: Vec<_> = finished.map(|(partition, _)| partition).collect();
+        let finished: Vec<_> = finished.collect();
         if finished.is_empty() && self.commit_due().is_none_or(|due| now < due) {
             return Vec::new();
         }
@@ -183,6 +282,7 @@ impl DeliveryLedger {
         for chunk in finished.chunks(MESSAGE_PARTITIONS_MAX) {
             let partitions = chunk.iter().filter_map(|partition| {
                 let topic = self.partitions.remove(partition)?.topic.to_string();
+                self.notices.release(&topic, *partition);
                 Some(NamedPartition { topic, partition: partition.partition.get() })
             });
             actions.push(Action::Release(ReleasePartitions { partitions: partitions.collect() }));
@@ -197,12 +297,13 @@ impl DeliveryLedger {
             let changed = std::iter::from_fn(|| self.uncommitted.pop_first()).take(MESSAGE_PARTITIONS_MAX);
             let offsets = changed.map(|partition| {
                 let progress = &self.partitions[&partition];
-                let offset = progress.unacknowledged.values().next().copied().or(progress.position);
+                let offset =
+                    progress.unacknowledged.first().map(|id| self.deliveries[id].first).or(progress.position);
                 OffsetCommit {
                     topic: progress.topic.to_string(),
                     partition: partition.partition.get(),
                     offset: offset.expect("a partition is read only from a known position").get(),
-                    metadata: String::new(),
+                    metadata: metadata_of(progress.lag_reason(now)).to_owned(),
                 }
             });
             actions.push(Action::Commit(CommitOffsets { correlation_id: 0, partitions: offsets.collect() }));
@@ -234,134 +335,9 @@ impl DeliveryLedger {
     }
 
     pub fn next_deadline(&self) -> Option<Instant> {
-        self.revoked.values().copied().chain(self.commit_due()).chain(self.acknowledge_deadline).min()
+        self.commit_due().into_iter().chain(self.acknowledge_deadline()).min()
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use vltava_model::{PartitionIndex, TopicId};
-
-    use super::*;
-
-    const A: TopicPartition = TopicPartition::new(TopicId::new(1), PartitionIndex::new(0));
-    const B: TopicPartition = TopicPartition::new(TopicId::new(2), PartitionIndex::new(0));
-    const TIMEOUT: Duration = Duration::from_secs(60);
-    const LEASE: Duration = Duration::from_secs(5);
-
-    /// Has delivered this many times ten records of `A`, out of a window of 40.
-    fn ledger(deliveries: u64, now: Instant) -> DeliveryLedger {
-        let mut ledger = DeliveryLedger::new(40, TIMEOUT, LEASE, now);
-        ledger.assign(A, "a".into(), Some(Offset::ZERO));
-        assert_eq!(ledger.allow(A, 100, now), 0);
-        assert_eq!(confirmed_actions(&mut ledger, now), ["commit a 0"]);
-        for index in 0..deliveries {
-            assert_eq!(ledger.allow(A, 100, now), 10);
-            ledger.deliver(A, Offset::new(index * 10)..Offset::new(index * 10 + 10), 10, now);
-        }
-        ledger
-    }
-
-    fn confirmed_actions(ledger: &mut DeliveryLedger, now: Instant) -> Vec<String> {
-        let mut lines = Vec::new();
-        for action in ledger.take_actions(now) {
-            match action {
-                Action::Commit(commit) => {
-                    ledger.confirm_commit();
-                    lines.extend(
-                        commit.partitions.iter().map(|it| format!("commit {} {}", it.topic, it.offset)),
-                    );
-                }
-                Action::Release(release) => {
-                    lines.extend(release.partitions.iter().map(|it| format!("release {}", it.topic)))
-                }
-                other => panic!("unexpected {other:?}"),
-            }
-        }
-        lines
-    }
-
-    #[test]
-    fn nothing_is_committed_past_an_unacknowledged_record() {
-        let now = Instant::now();
-        let mut ledger = ledger(3, now);
-        ledger.skip_to(A, Offset::new(35));
-        assert!([3, 1, 1, 0].into_iter().all(|id| ledger.acknowledge(id, now)));
-        assert!(!ledger.acknowledge(4, now));
-        assert!(ledger.take_actions(now).is_empty());
-        assert_eq!(ledger.next_deadline(), Some(now + COMMIT_INTERVAL));
-        assert_eq!(confirmed_actions(&mut ledger, now + COMMIT_INTERVAL), ["commit a 10"]);
-        ledger.acknowledge(2, now);
-        assert_eq!(confirmed_actions(&mut ledger, now + LEASE), ["commit a 35"]);
-        assert_eq!(ledger.next_deadline(), None, "an idle subscriber needs no timer");
-    }
-
-    #[test]
-    fn a_full_window_waits_for_an_acknowledgement() {
-        let now = Instant::now();
-        let mut ledger = ledger(4, now);
-        assert_eq!(ledger.allow(A, 1, now), 0);
-        ledger.acknowledge(3, now);
-        assert_eq!(ledger.allow(A, 100, now), 10);
-    }
-
-    #[test]
-    fn a_lease_starts_when_its_commit_is_sent() {
-        let now = Instant::now();
-        let mut ledger = ledger(1, now);
-        assert_eq!(ledger.allow(A, 1, now + LEASE), 0);
-        assert_eq!(ledger.take_actions(now + LEASE).len(), 1);
-        assert_eq!(ledger.allow(A, 1, now + LEASE), 0);
-        // The broker was frozen while the confirmation waited in its socket.
-        ledger.confirm_commit();
-        assert_eq!(ledger.allow(A, 1, now + 2 * LEASE), 0);
-        assert_eq!(confirmed_actions(&mut ledger, now + 2 * LEASE), ["commit a 0"]);
-        assert_eq!(ledger.allow(A, 1, now + 2 * LEASE), 1);
-    }
-
-    #[test]
-    fn a_start_position_is_committed_before_its_first_delivery() {
-        let now = Instant::now();
-        let mut ledger = ledger(1, now);
-        ledger.acknowledge(1, now);
-        assert_eq!(ledger.take_commits(now).len(), 1);
-        ledger.assign(B, "b".into(), None);
-        ledger.start(B, Offset::new(7), now);
-        ledger.confirm_commit();
-        assert_eq!(ledger.allow(B, 1, now), 0);
-        assert_eq!(confirmed_actions(&mut ledger, now), ["commit b 7"]);
-        assert_eq!(ledger.allow(B, 1, now), 1);
-    }
-
-    #[test]
-    fn a_revoked_partition_is_released_after_its_last_acknowledgement() {
-        let now = Instant::now();
-        let mut ledger = ledger(1, now);
-        ledger.revoke(A, now);
-        assert!(ledger.take_actions(now).is_empty());
-        ledger.acknowledge(1, now);
-        assert_eq!(confirmed_actions(&mut ledger, now), ["commit a 10", "release a"]);
-    }
-
-    #[test]
-    fn a_slow_subscriber_loses_a_revoked_partition_and_cannot_commit_it_later() {
-        let now = Instant::now();
-        let mut ledger = ledger(2, now);
-        ledger.revoke(A, now);
-        ledger.acknowledge(1, now + TIMEOUT / 2);
-        assert_eq!(confirmed_actions(&mut ledger, now + TIMEOUT), ["commit a 10", "release a"]);
-        ledger.assign(A, "a".into(), Some(Offset::new(15)));
-        assert!(ledger.acknowledge(2, now + TIMEOUT));
-        assert!(ledger.take_commits(now + TIMEOUT).is_empty());
-    }
-
-    #[test]
-    fn only_acknowledging_the_oldest_delivery_restarts_the_timeout() {
-        let now = Instant::now();
-        let mut ledger = ledger(3, now);
-        ledger.acknowledge(1, now + LEASE);
-        ledger.acknowledge(3, now + TIMEOUT);
-        assert_eq!(ledger.overdue_delivery(now + TIMEOUT), None);
-        assert_eq!(ledger.overdue_delivery(now + LEASE + TIMEOUT), Some(2));
-    }
-}
+mod tests;

@@ -7,23 +7,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::time::Instant;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, target};
+use vltava_broker_core::retry::Retry;
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::groups::requests as groups;
 use vltava_broker_services::groups::topic::OFFSETS;
 use vltava_coordinator::GroupId;
-use vltava_model::{ErrorClass, ErrorCode, Refusal, TopicPartition};
+use vltava_model::{ErrorCode, Refusal, TopicPartition};
 use vltava_proto::pubsub::Join;
-use vltava_proto::v1::consumer_group_client::ConsumerGroupClient;
 use vltava_proto::v1::subscribe_request::Action;
 use vltava_proto::v1::subscribe_response::Event;
 use vltava_proto::v1::{JoinGroup, SubscribeRequest, SubscribeResponse};
 
-use crate::pubsub::leader::RETRY_BACKOFF;
 use crate::relay::{self, RelayedStream};
 
 /// How long the coordinator keeps a member whose stream has broken.
@@ -67,16 +65,7 @@ impl GroupMembership {
             rebalance_timeout_ms: (release_timeout + SESSION_TIMEOUT).as_millis() as u32,
             ..JoinGroup::default()
         };
-        let deadline = Instant::now() + JOIN_RETRY_TIME;
-        let mut backoff = RETRY_BACKOFF;
-        loop {
-            match Self::open(state, client, join.clone()).await {
-                Err(refusal) if refusal.code.class() != ErrorClass::GiveUp && Instant::now() < deadline => {
-                    tokio::time::sleep(backoff.next_delay_with_jitter(rand::random())).await;
-                }
-                result => return result.map_err(explain),
-            }
-        }
+        Retry::within(JOIN_RETRY_TIME).run(|| Self::open(state, client, join.clone())).await.map_err(explain)
     }
 
     async fn open(state: &Arc<BrokerState>, client: &Caller, join: JoinGroup) -> Result<Self, Refusal> {
@@ -89,12 +78,7 @@ impl GroupMembership {
         let actions = tokio_stream::once(Action::Join(join)).chain(UnboundedReceiverStream::new(actions));
         let request =
             relay::request_for(client, actions.map(|action| SubscribeRequest { action: Some(action) }));
-        let call = async |channel| {
-            ConsumerGroupClient::new(channel)
-                .max_decoding_message_size(MAX_MESSAGE_BYTES)
-                .subscribe(request)
-                .await
-        };
+        let call = async |route: Route| route.consumer_group().subscribe(request).await;
         let responses =
             target::while_leader(state, partition, node, RelayedStream::open(state, node, call)).await?;
         Ok(Self { state: state.clone(), partition, requests, responses })

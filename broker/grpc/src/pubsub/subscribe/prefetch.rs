@@ -41,7 +41,8 @@ pub struct BufferedChunk {
     /// Whether it takes more than one delivery.
     pub is_split: bool,
     fetched_at: Instant,
-    evict_at: Instant,
+    /// `None` once it is evicted, or if it may stay.
+    evict_at: Option<Instant>,
     /// An evicted chunk keeps its room, so that nothing else is fetched until the subscriber continues.
     evicted: Option<EvictedRecords>,
 }
@@ -113,11 +114,20 @@ impl PrefetchBuffer {
         }
     }
 
-    pub fn push(&mut self, partition: TopicPartition, chunk: FetchedChunk, now: Instant) {
-        let hold_time =
-            if self.context.state.relay_memory.is_short_for_prefetch() { SHORT_HOLD_TIME } else { HOLD_TIME };
-        let evict_at = now + hold_time;
-        self.next_eviction = Some(self.next_eviction.map_or(evict_at, |at| at.min(evict_at)));
+    pub fn push(&mut self, partition: TopicPartition, mut chunk: FetchedChunk, now: Instant) {
+        let budget = &self.context.state.relay_memory;
+        let records = chunk.records.as_slice();
+        let hold_time = if chunk.memory.is_some() {
+            Some(if budget.is_short_for_prefetch() { SHORT_HOLD_TIME } else { HOLD_TIME })
+        } else if records.is_empty() {
+            None
+        } else {
+            // A slow subscriber's chunk stays, in memory that nobody waits for.
+            chunk.memory = budget.take_for_slow_subscriber(records.iter().map(memory_size).sum());
+            chunk.memory.is_none().then_some(SHORT_HOLD_TIME)
+        };
+        let evict_at = hold_time.map(|time| now + time);
+        self.next_eviction = self.next_eviction.into_iter().chain(evict_at).min();
         self.chunks.push_back(BufferedChunk {
             partition,
             chunk,
@@ -165,9 +175,7 @@ impl PrefetchBuffer {
     /// Returns when it has to be called again.
     pub fn evict_expired(&mut self, now: Instant) -> Option<Instant> {
         if self.next_eviction.is_some_and(|at| at <= now) {
-            for buffered in
-                self.chunks.iter_mut().filter(|it| it.chunk.memory.is_some() && it.evict_at <= now)
-            {
+            for buffered in self.chunks.iter_mut().filter(|it| it.evict_at.is_some_and(|at| at <= now)) {
                 buffered.evicted = Some(EvictedRecords {
                     first: buffered.position(),
                     count: buffered.record_count(),
@@ -175,9 +183,10 @@ impl PrefetchBuffer {
                 });
                 buffered.chunk.records = Default::default();
                 buffered.chunk.memory = None;
+                buffered.evict_at = None;
                 self.context.is_slow.store(true, Ordering::Relaxed);
             }
-            self.next_eviction = self.chunks.iter().map(|it| it.evict_at).filter(|at| now < *at).min();
+            self.next_eviction = self.chunks.iter().filter_map(|it| it.evict_at).min();
         }
         self.next_eviction
     }

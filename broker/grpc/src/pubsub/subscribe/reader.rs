@@ -23,7 +23,7 @@ use crate::pubsub::leader::PartitionLeader;
 
 const CHUNK_BYTES_MAX: usize = 4 << 20;
 /// A slow subscriber would fetch large chunks again after every eviction. It gets two of this size instead, which it
-/// keeps outside the budget.
+/// keeps outside the budget for prefetching.
 const SLOW_CHUNK_BYTES: usize = 64 << 10;
 /// Unpacked records take up to about this many times their stored size. The excess has to be fetched again.
 const EXPANSION: usize = 8;
@@ -47,9 +47,18 @@ pub struct FetchedChunk {
     pub records: std::vec::IntoIter<Record>,
     /// The offset after the chunk.
     pub end: Offset,
+    /// The offset that was out of range, if `end` replaces it.
+    pub reset_from: Option<OffsetReset>,
     /// From the budget of all subscribers.
     pub memory: Option<MemoryPermit>,
     _room: Option<MemoryPermit>,
+}
+
+/// Why a position was out of range.
+#[derive(Clone, Copy)]
+pub enum OffsetReset {
+    BeforeStart(Offset),
+    BeyondEnd(Offset),
 }
 
 pub enum ReadOutput {
@@ -205,6 +214,7 @@ impl PartitionReader {
         self.emit(ReadOutput::Chunk(FetchedChunk {
             records: chunk.records.into_iter(),
             end: chunk.next,
+            reset_from: None,
             memory: shrink(memory, chunk.bytes).filter(|_| !is_slow || chunk.bytes > SLOW_CHUNK_BYTES),
             _room: if is_slow { room } else { shrink(room, chunk.bytes) },
         }));
@@ -214,21 +224,18 @@ impl PartitionReader {
     /// After retention, the log start skips the fewest records. Only an offset beyond the end, as after an unclean
     /// election, is replaced by the start position.
     async fn reset(&mut self, offset: Offset, refusal: Refusal) -> Result<(), Refusal> {
-        let position = match refusal.log_start.filter(|start| offset < *start) {
-            Some(log_start) => log_start,
-            None => self.look_up(self.context.settings.start).await?,
+        let (position, reset) = match refusal.log_start.filter(|start| offset < *start) {
+            Some(log_start) => (log_start, OffsetReset::BeforeStart(offset)),
+            None => (self.look_up(self.context.settings.start).await?, OffsetReset::BeyondEnd(offset)),
         };
         if position == offset {
             return Err(Refusal { code: ErrorCode::OffsetNotAvailable, ..refusal });
         }
-        tracing::warn!(
-            group = ?self.context.group, %refusal, %position,
-            "a subscriber's offset is out of range and was reset; if retention deleted unread records, raise it"
-        );
         self.position = ReadPosition::Offset(position);
         self.emit(ReadOutput::Chunk(FetchedChunk {
             records: Default::default(),
             end: position,
+            reset_from: Some(reset),
             memory: None,
             _room: None,
         }));

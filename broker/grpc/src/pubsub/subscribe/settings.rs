@@ -15,13 +15,19 @@ use crate::pubsub::status;
 const SUBSCRIBERS_MAX: usize = 10_000;
 /// Each assigned partition has a task, and a waiting fetch at its leader.
 const PARTITIONS_MAX: usize = 100_000;
+/// The most bytes of a response's topic name, member id and numbers.
+const ENVELOPE_BYTES_MAX: usize = 600;
 
 #[derive(Clone, Copy)]
 pub struct SubscriberSettings {
     pub start: offset_query::At,
     pub isolation: IsolationLevel,
-    pub unacknowledged_max: usize,
+    /// `None` leaves the window to the broker.
+    pub unacknowledged_max: Option<usize>,
     pub acknowledge_timeout: Duration,
+    pub has_notices: bool,
+    pub is_skip_fatal: bool,
+    pub message_bytes_max: usize,
 }
 
 impl SubscriberSettings {
@@ -40,9 +46,11 @@ impl SubscriberSettings {
                 )));
             }
         };
-        let records = or_default(join.max_unacknowledged_records, 2000);
+        let records = join.max_unacknowledged_records as usize;
+        let message_bytes = or_default(join.max_message_bytes, usize::MAX);
         let timeout_ms = or_default(join.acknowledge_timeout_ms, 300_000);
-        check("max_unacknowledged_records", records, 1..=100_000)?;
+        check("max_unacknowledged_records", records, 0..=100_000)?;
+        check("max_message_bytes", message_bytes, 4096..=usize::MAX)?;
         check("acknowledge_timeout_ms", timeout_ms, 1000..=86_400_000)?;
         Ok(Self {
             start,
@@ -51,9 +59,17 @@ impl SubscriberSettings {
             } else {
                 IsolationLevel::ReadUncommitted
             },
-            unacknowledged_max: records,
+            unacknowledged_max: (records > 0).then_some(records),
             acknowledge_timeout: Duration::from_millis(timeout_ms as u64),
+            has_notices: join.notices,
+            is_skip_fatal: join.fail_on_skip,
+            message_bytes_max: message_bytes,
         })
+    }
+
+    /// The bytes of records or notices that certainly fit into one response.
+    pub fn content_bytes_max(&self) -> usize {
+        self.message_bytes_max - ENVELOPE_BYTES_MAX
     }
 }
 
@@ -65,11 +81,11 @@ fn check(name: &str, value: usize, allowed: RangeInclusive<usize>) -> Result<(),
     if allowed.contains(&value) {
         return Ok(());
     }
-    Err(status::invalid(format!(
-        "{name} is {value}, but must be from {} to {}",
-        allowed.start(),
-        allowed.end()
-    )))
+    let range = match allowed.into_inner() {
+        (min, usize::MAX) => format!("at least {min}"),
+        (min, max) => format!("from {min} to {max}"),
+    };
+    Err(status::invalid(format!("{name} is {value}, but must be {range}")))
 }
 
 #[derive(Clone)]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::read::{self, Isolation, Position, ReadRole};
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, inspect, target};
 use vltava_broker_core::shard::handle::PartitionHandle;
@@ -18,7 +18,6 @@ use vltava_model::{
     ErrorCode, MetadataOffset, NodeId, Offset, PartitionIndex, Refusal, TopicId, TopicPartition,
 };
 use vltava_proto::v1::cut_step_request::Step;
-use vltava_proto::v1::mirror_peer_client::MirrorPeerClient;
 use vltava_proto::v1::{
     CutStepRequest, CutStepResponse, GroupRewind, ImportBatchesRequest, LeaderCutLimits, PartitionOffset,
     ReplicaCutLimits, SurplusCopy,
@@ -44,12 +43,7 @@ pub(super) async fn request(
     step: Step,
 ) -> Result<CutStepResponse, Refusal> {
     let request = CutStepRequest { metadata_offset: state.image().offset().get(), step: Some(step) };
-    let call = async |channel| {
-        MirrorPeerClient::new(channel)
-            .max_decoding_message_size(MAX_MESSAGE_BYTES)
-            .run_cut_step(request)
-            .await
-    };
+    let call = async |route: Route| route.mirror_peer().run_cut_step(request).await;
     state.peers.request(node, STEP_TIMEOUT, call).await
 }
 

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use vltava_broker_core::configs;
+use vltava_broker_core::retry::Retry;
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::share_partition::StoredState;
 use vltava_model::{LeaderEpoch, Offset, OffsetRanges, Refusal, TopicPartition};
 use vltava_schedule::ScheduleState;
 
-use super::retry::retry;
+use super::RETRY_TIMEOUT;
 use crate::groups::job::Turn;
 use crate::mirror_control::view::LocalTopic;
 use crate::schedules::{Schedules, state_requests};
@@ -72,5 +73,5 @@ async fn reset_schedule(
         state_requests::store(schedules, partition, (generation, 1), &empty).await
     };
     // The leader loads the state once after the stop, which can fence the first attempt.
-    if attempt().await.is_ok() { Ok(()) } else { retry(attempt).await }
+    if attempt().await.is_ok() { Ok(()) } else { Retry::within(RETRY_TIMEOUT).run(attempt).await }
 }

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use vltava_broker_core::requests::{Caller, admin, target};
+use vltava_broker_core::retry::Retry;
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::TopicImage;
 use vltava_model::configs::table;
@@ -13,8 +14,8 @@ use vltava_proto::v1::{
     self, AlterConfigsRequest, ConfigResource, CreateTopicsRequest, MissedOffsets, NewTopic, SurplusCopy,
 };
 
+use super::RETRY_TIMEOUT;
 use super::cut_steps::{self, partition_offset};
-use super::retry::retry;
 use crate::mirror_control::brokers;
 use crate::mirror_control::view::{blocked, id_bytes};
 
@@ -31,7 +32,7 @@ impl SurplusTopic<'_> {
         let topic = self.find_or_create(caller).await?;
         if self.state.topic_config(topic.id).is_restoring {
             for range in &self.ranges {
-                while retry(|| self.copy_part(&topic, range)).await? < range.end {}
+                while Retry::within(RETRY_TIMEOUT).run(|| self.copy_part(&topic, range)).await? < range.end {}
             }
             self.open().await?;
         }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::try_join_all;
 use vltava_broker_core::requests::{Operation, Resource, authorise, may, target};
+use vltava_broker_core::retry::Retry;
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::{BrokerState as RegistrationState, TopicImage};
 use vltava_mirror::resync::{Obstacle, PartitionSurvey, check_ends, surplus_topic_name};
@@ -13,8 +14,8 @@ use vltava_model::{ErrorCode, Level, NodeId, Offset, PartitionIndex, Refusal, To
 use vltava_proto::v1::cut_step_request::Step;
 use vltava_proto::v1::{GroupRewind, LogCut, MirrorTopicChange, MirroredTopicRecord};
 
+use super::RETRY_TIMEOUT;
 use super::cut_steps::{self, partition_offset};
-use super::retry::retry;
 use super::surplus_topic::SurplusTopic;
 use super::{Candidate, Resync, lost_results};
 use crate::groups::topic::OFFSETS;
@@ -73,7 +74,10 @@ impl Resync<'_> {
             for range in ranges {
                 let partition = topic.topic_partition(PartitionIndex::new(range.partition));
                 let source_start = *starts.get(range.partition as usize).ok_or(Obstacle::Grown)?;
-                surveys.push(retry(move || survey(state, partition, range.start, source_start)));
+                surveys.push(
+                    Retry::within(RETRY_TIMEOUT)
+                        .run(move || survey(state, partition, range.start, source_start)),
+                );
             }
             for (range, survey) in ranges.iter().zip(try_join_all(surveys).await?) {
                 cut_ends[range.partition as usize] = survey.cut_end()?;
@@ -137,7 +141,7 @@ impl Resync<'_> {
         }
         // Brokers of earlier releases do not know this step.
         if !request.ends.is_empty() && self.view.image.level() >= Level::LOG_CUTS {
-            retry(|| rewind(&self.control.state, &request)).await?;
+            Retry::within(RETRY_TIMEOUT).run(|| rewind(&self.control.state, &request)).await?;
         }
         let replaced = self.planned(true);
         let kept =
@@ -192,8 +196,10 @@ impl Resync<'_> {
             return Ok(());
         }
         // A client would retry the original error for its whole timeout.
-        let readers =
-            retry(|| rewind(&self.control.state, &request)).await.map_err(|it| blocked(it.message))?;
+        let readers = Retry::within(RETRY_TIMEOUT)
+            .run(|| rewind(&self.control.state, &request))
+            .await
+            .map_err(|it| blocked(it.message))?;
         self.change.topics.retain(|plan| !readers.contains_key(&plan.name));
         candidates.retain(|candidate| !readers.contains_key(&candidate.name));
         for (topic, group) in readers {

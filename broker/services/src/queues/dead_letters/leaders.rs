@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
+use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::offsets::reported_end;
 use vltava_broker_core::requests::read::{self, Isolation, Position, ReadRole, Slice};
 use vltava_broker_core::requests::{Caller, Operation, TopicRef, target};
@@ -12,7 +12,6 @@ use vltava_broker_core::state::BrokerState;
 use vltava_commitlog::log::AbortedBatches;
 use vltava_model::batch::{Batch, BatchError, Record};
 use vltava_model::{ErrorCode, Offset, Refusal, TopicPartition};
-use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::{FetchRequest, IsolationLevel, RecordFormat};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -124,9 +123,7 @@ async fn read_batches(
         isolation_level: isolation_level.into(),
         ..FetchRequest::default()
     };
-    let call = async |channel| {
-        LogClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).fetch(request).await
-    };
+    let call = async |route: Route| route.log().fetch(request).await;
     let response = state.peers.request(leader, TIMEOUT, call).await?;
     Ok(LeaderSlice {
         // The leader has already removed aborted batches.

@@ -111,6 +111,10 @@ impl ConfigBuilder {
             _ if key != KEY => (auth, key),
             // Nodes have no other way to authenticate.
             ListenerName::Grpc if protocol.has_logins() => (ClientAuth::Requested, PROTOCOLS),
+            // As on GRPC, a client may present a certificate instead of a password.
+            ListenerName::ClientGrpc(_) if protocol.has_logins() && auth != ClientAuth::None => {
+                (ClientAuth::Requested, key)
+            }
             // As in Kafka: a client with a password needs no certificate only because other listeners ask for
             // one.
             _ if protocol.has_logins() => (ClientAuth::None, key),

@@ -1,0 +1,246 @@
+//! Decides how much is sent ahead to a subscriber. Time is an argument.
+//!
+//! Whatever waits in the subscriber's buffer is repeated after a failure, and delays rebalances, so [`Pace`] keeps the
+//! window small. That must not starve a subscriber that collects records before it acknowledges them. When
+//! acknowledgements stop, the window therefore doubles repeatedly, and it keeps the size that has made them resume.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::pace::{Pace, Round, Work};
+
+/// The most unacknowledged records, unless the subscriber sets its own limit.
+const UNACKNOWLEDGED_MAX_DEFAULT: usize = 2000;
+/// Acknowledgements within this time of the end of a pause belong to one batch.
+const BATCH_TIME: Duration = Duration::from_millis(500);
+/// How long after an acknowledgement a delivery may be cut short to fill the window.
+const FILL_DELAY: Duration = Duration::from_millis(100);
+/// The longest wait before the window grows for a subscriber that has worked steadily.
+const STEADY_DELAY_MAX: Duration = Duration::from_secs(60);
+/// After this many steps, the smallest window holds the most records of the largest usual size.
+const GROWTH_STEPS_MAX: u32 = 23;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Allowance {
+    /// The limit of the next delivery, whose first record may exceed the bytes.
+    Now(Work),
+    /// Nothing may be sent until the next event, or until this time.
+    Later(Option<Instant>),
+}
+
+/// How the window grows while there are no acknowledgements.
+#[derive(Clone, Copy)]
+struct Growth {
+    delay: Duration,
+    step: Duration,
+}
+
+struct QueuedDelivery {
+    work: Work,
+    sent_at: Instant,
+}
+
+/// The acknowledgements that end a pause in which the window has grown.
+struct Batch {
+    until: Instant,
+    work: Work,
+    /// The size of the window before the pause.
+    size_before: Work,
+}
+
+pub struct DeliveryWindow {
+    explicit_max: Option<usize>,
+    acknowledge_timeout: Duration,
+    pace: Pace,
+    /// The smallest size for a subscriber that has been seen to collect records.
+    floor: Option<Work>,
+    unacknowledged: Work,
+    deliveries: BTreeMap<u64, QueuedDelivery>,
+    /// The last acknowledgement, or the first delivery after all were acknowledged.
+    progress_at: Instant,
+    unacknowledged_at_progress: Work,
+    has_grown: bool,
+    batch: Option<Batch>,
+    round: Round,
+    /// The id of the round's first delivery, once it is sent.
+    round_start: Option<u64>,
+    /// The id of the delivery that first filled the window in this round.
+    round_end: Option<u64>,
+    /// How many records of the round are acknowledged.
+    round_records: usize,
+    last_latency: Duration,
+    /// The sum of the latencies of all rounds.
+    busy_time: Duration,
+    /// The time added to the acknowledgement timeout, because records were held back.
+    timeout_extension: Duration,
+}
+
+impl DeliveryWindow {
+    pub fn new(explicit_max: Option<usize>, acknowledge_timeout: Duration, now: Instant) -> Self {
+        Self {
+            explicit_max,
+            acknowledge_timeout,
+            pace: Pace::new(),
+            floor: None,
+            unacknowledged: Work::default(),
+            deliveries: BTreeMap::new(),
+            progress_at: now,
+            unacknowledged_at_progress: Work::default(),
+            has_grown: false,
+            batch: None,
+            round: Round::default(),
+            round_start: None,
+            round_end: None,
+            round_records: 0,
+            last_latency: Duration::ZERO,
+            busy_time: Duration::ZERO,
+            timeout_extension: Duration::ZERO,
+        }
+    }
+
+    /// How much may be sent now, if `available` records are ready.
+    pub fn allow(&mut self, available: usize, now: Instant) -> Allowance {
+        let size = self.size();
+        if self.is_full(size) {
+            self.note_full();
+            let Growth { delay, step } = self.growth();
+            self.timeout_extension = delay + step * GROWTH_STEPS_MAX;
+            let growing_for = now.checked_duration_since(self.progress_at + delay);
+            let steps = growing_for.map_or(0, |time| 1 + time.div_duration_f64(step).min(64.0) as u32);
+            let start = size.combine(self.unacknowledged_at_progress, usize::max);
+            if steps == 0 || self.is_full(start.times(f64::from(steps).exp2())) {
+                return Allowance::Later(Some(self.progress_at + delay + step * steps));
+            }
+            self.has_grown = true;
+        }
+        // Deliveries do not grow during a pause, so that a slow handler finishes each in time.
+        let delivery_size = self.pace.delivery_size;
+        let max = self.explicit_max.unwrap_or(UNACKNOWLEDGED_MAX_DEFAULT);
+        let records = delivery_size.records.min(max / 4).max(1).min(available);
+        let room = max - self.unacknowledged.records;
+        if room < records {
+            self.note_full();
+        }
+        // Filling every gap at once would make the deliveries smaller and smaller.
+        let fill_at = self.progress_at + FILL_DELAY;
+        if room == 0 || (room < records && now < fill_at) {
+            return Allowance::Later((room > 0).then_some(fill_at));
+        }
+        Allowance::Now(Work { records: records.min(room), ..delivery_size })
+    }
+
+    fn note_full(&mut self) {
+        if self.round_start.is_some() && !self.round.was_full {
+            self.round.was_full = true;
+            self.round_end = self.deliveries.keys().next_back().copied();
+        }
+    }
+
+    fn size(&self) -> Work {
+        self.pace.size.combine(self.floor.unwrap_or_default(), usize::max)
+    }
+
+    /// A subscriber that sets its own limit of records is paced only in bytes, which protects a slow link.
+    fn is_full(&self, size: Work) -> bool {
+        self.unacknowledged.bytes >= size.bytes
+            || (self.explicit_max.is_none() && self.unacknowledged.records >= size.records)
+    }
+
+    /// A pause looks the same whether a handler is slow or collects records, so the default waits for slow handlers
+    /// first. A short acknowledgement timeout shows that there are none. After steady work, a pause is more likely a
+    /// hiccup, as when the handler's database fails over.
+    fn growth(&self) -> Growth {
+        let growth = match self.explicit_max {
+            Some(_) => Growth { delay: Duration::from_secs(1), step: Duration::from_millis(250) },
+            None => {
+                let steady_time = if self.floor.is_some() { Duration::ZERO } else { 4 * self.busy_time };
+                let delay = steady_time.clamp(Duration::from_secs(6), STEADY_DELAY_MAX);
+                Growth { delay, step: Duration::from_secs(1) }
+            }
+        };
+        let delay = growth.delay.max(self.last_latency * 3 / 2);
+        let half_timeout = self.acknowledge_timeout / 2;
+        Growth { delay: delay.min(half_timeout), step: growth.step.min(half_timeout / GROWTH_STEPS_MAX) }
+    }
+
+    /// How long the oldest delivery may remain the oldest.
+    pub fn timeout(&self) -> Duration {
+        self.acknowledge_timeout + self.timeout_extension
+    }
+
+    /// Another delivery has become the oldest.
+    pub fn reset_timeout(&mut self) {
+        self.timeout_extension = Duration::ZERO;
+    }
+
+    pub fn record_delivery(&mut self, id: u64, work: Work, now: Instant) {
+        if self.deliveries.is_empty() {
+            self.progress_at = now;
+        }
+        self.deliveries.insert(id, QueuedDelivery { work, sent_at: now });
+        self.unacknowledged = self.unacknowledged.plus(work);
+        self.round_start.get_or_insert(id);
+        if !self.has_grown {
+            self.round.load = self.round.load.combine(self.unacknowledged, usize::max);
+        }
+    }
+
+    /// `work` is all or a part of what was left of the delivery.
+    pub fn record_acknowledgement(&mut self, id: u64, work: Work, now: Instant) {
+        let delivery = self.deliveries.get_mut(&id).expect("the ledger acknowledges only open deliveries");
+        delivery.work = delivery.work.minus(work);
+        let latency = now - delivery.sent_at;
+        if delivery.work.records == 0 {
+            self.deliveries.remove(&id);
+        }
+        self.unacknowledged = self.unacknowledged.minus(work);
+        self.unacknowledged_at_progress = self.unacknowledged;
+        self.progress_at = now;
+        self.measure_batch(work, now);
+        if self.round_start.is_some_and(|start| start <= id) {
+            self.measure_round(work, latency);
+        }
+    }
+
+    /// A slow handler ends a pause with no more than it had before. Twice a larger batch lets the subscriber collect
+    /// the next one without a pause.
+    fn measure_batch(&mut self, work: Work, now: Instant) {
+        if std::mem::take(&mut self.has_grown) {
+            self.batch =
+                Some(Batch { until: now + BATCH_TIME, work: Work::default(), size_before: self.size() });
+        }
+        let Some(batch) = self.batch.as_mut().filter(|batch| now < batch.until) else { return };
+        batch.work = batch.work.plus(work);
+        let Work { records, bytes } = batch.size_before;
+        if batch.work.bytes > bytes || (self.explicit_max.is_none() && batch.work.records > records) {
+            self.floor = Some(batch.work.times(2.0).combine(self.floor.unwrap_or_default(), usize::max));
+        }
+    }
+
+    /// A round ends when the delivery that filled the window is acknowledged, because only that one has waited behind
+    /// the whole load. It can be lucky among concurrent handlers, so half of the load must be acknowledged too.
+    fn measure_round(&mut self, work: Work, latency: Duration) {
+        self.round.latency = self.round.latency.max(latency);
+        self.round_records += work.records;
+        let is_complete = self.round_end.is_some_and(|end| !self.deliveries.contains_key(&end))
+            && 2 * self.round_records >= self.round.load.records;
+        if !is_complete && !self.deliveries.is_empty() {
+            return;
+        }
+        let round = std::mem::take(&mut self.round);
+        self.round_start = None;
+        self.round_end = None;
+        self.round_records = 0;
+        self.last_latency = round.latency;
+        self.busy_time += round.latency;
+        // A round whose deliveries were all sent during a pause has no load of its own.
+        if round.load.records > 0 {
+            self.pace.adjust(round);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
