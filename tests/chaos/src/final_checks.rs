@@ -164,7 +164,12 @@ pub fn verify(
 ) -> Fallible<ReplicaComparison> {
     run_log.log("stopping the load");
     let wishes = load.moves.as_ref().map(|moves| moves.expected_replicas.clone()).unwrap_or_default();
+    let pubsub = load.pubsub.clone();
     let topics = runtime.block_on(load.end());
+    if let Some(pubsub) = pubsub {
+        runtime.block_on(async { Box::pin(pubsub.finish(tokio::time::Instant::now() + READ_TIMEOUT)).await });
+        println!("PubSub: {}", pubsub.summary());
+    }
     // Deleted topics have been kept through all faults. Their files have to be gone by the end of the read.
     if let Err(error) = testbed.view.purge_deleted_topics() {
         run_log.log(&format!("deleted topics can't be purged, so their files may be left: {error}"));

@@ -15,6 +15,7 @@ use vltava_load::moves::{self, ExpectedReplicas, MoveOptions};
 use vltava_load::transactional::Version;
 use vltava_load::workload::grpc::PollErrors;
 use vltava_load::workload::kafka::{Group, TRANSACTION_TOPICS};
+use vltava_load::workload::pubsub::PubSubWorkload;
 use vltava_load::workload::queues::{self, Queues};
 use vltava_load::workload::schedules::{self, Schedules};
 use vltava_load::workload::{BurstOptions, grpc, kafka};
@@ -52,6 +53,10 @@ const KAFKA_BURSTS: BurstOptions = BurstOptions {
 /// Of the share groups' topic: fewer than a group has members, so that these share some.
 const QUEUE_PARTITIONS: u32 = 2;
 
+/// Few enough records for a history that is checked in memory.
+const PUBSUB_BURSTS: BurstOptions =
+    BurstOptions { pause_max: Duration::from_millis(500), records_max: 10, ..KAFKA_BURSTS };
+
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// How long clients may take to end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
@@ -74,6 +79,8 @@ pub struct LoadOptions {
     pub has_tiers: bool,
     /// Whether consumers set `client.rack`.
     pub has_zones: bool,
+    /// Whether clients call the `PubSub` service. Its generated stubs do not log in.
+    pub has_pubsub: bool,
     /// Gets the histories of the share groups.
     pub queues: Queues,
     /// Gets the history of scheduled delivery.
@@ -114,6 +121,7 @@ pub struct Load {
     run: Run,
     tasks: JoinSet<()>,
     pub moves: Option<Moves>,
+    pub pubsub: Option<PubSubWorkload>,
     /// The names of the clients that use third-party libraries.
     library_clients: Vec<String>,
 }
@@ -148,7 +156,7 @@ impl Load {
             // The groups read only the newest records.
             tasks.spawn(grpc::sample(run.clone(), "sampler".to_owned(), 60, true));
             let moves = options.moved_within.map(|timeout| Moves::start(&run, &options, timeout, &mut tasks));
-            return Ok(Self { run, tasks, moves, library_clients });
+            return Ok(Self { run, tasks, moves, pubsub: None, library_clients });
         }
         let in_rack = |number: u32| run.in_rack(options.has_zones.then(|| rack_of(number)));
         for (index, (name, producers, segment_bytes)) in (0..).zip(TOPICS) {
@@ -211,8 +219,18 @@ impl Load {
             let name = format!("cashier {version:?}");
             tasks.spawn(kafka::process(run.clone(), name, version, bursts.delivery_timeout));
         }
+        let pubsub = options.has_pubsub.then(|| PubSubWorkload::new(run.clone(), options.partitions));
+        if let Some(pubsub) = &pubsub {
+            pubsub.create(&administrator).await?;
+            tasks.spawn(pubsub.clone().publish_with_tokens(0, PUBSUB_BURSTS));
+            tasks.spawn(pubsub.clone().publish_on_streams(0, PUBSUB_BURSTS));
+            tasks.spawn(pubsub.clone().watch_commits());
+            for number in 0..3 {
+                tasks.spawn(pubsub.clone().subscribe(format!("subscriber {number}")));
+            }
+        }
         let moves = options.moved_within.map(|timeout| Moves::start(&run, &options, timeout, &mut tasks));
-        Ok(Self { run, tasks, moves, library_clients: Vec::new() })
+        Ok(Self { run, tasks, moves, pubsub, library_clients: Vec::new() })
     }
 
     /// Prints each idempotent producer's acknowledged records, and the commits of the other clients.

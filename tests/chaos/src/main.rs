@@ -333,6 +333,7 @@ impl Run<'_> {
             partitions: self.args.partitions,
             has_tiers: self.args.tiers,
             has_zones: self.args.zones,
+            has_pubsub: !self.args.secured,
             queues: self.queues.clone(),
             schedules: self.schedules.clone(),
             seed: self.seed,

@@ -321,6 +321,7 @@ fn run_broker(
             log_dirs: settings.log_dirs.iter().map(PathBuf::from).collect(),
             unmounted_dirs: Vec::new(),
             advertised: [(GRPC, BROKER_PORT), (KAFKA, KAFKA_PORT)].map(advertised).into(),
+            client_grpc_listeners: Vec::new(),
             controllers: voters().into_iter().map(|voter| voter.address).collect(),
             shards: settings.shards,
             shard_queue: settings.shard_queue,

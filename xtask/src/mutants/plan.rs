@@ -376,6 +376,7 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         SeededBug::ReportsGapAfterRefusal
         | SeededBug::AcceptsStaleMarkers
         | SeededBug::ReportsStaleWatermark
+        | SeededBug::ReleasesUnfinishedPartition
         | SeededBug::IgnoresLostFirstSegment => &[Harness::ShortClusterRuns],
         SeededBug::ReadyWithoutReplicas
         | SeededBug::BarsReturnedVolume

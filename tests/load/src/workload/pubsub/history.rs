@@ -50,6 +50,14 @@ pub struct Delivery {
     pub received: At,
 }
 
+/// The time in which a stream had an unacknowledged delivery of a partition.
+#[derive(Clone, Copy, Debug)]
+pub struct Hold {
+    pub partition: u32,
+    pub received: At,
+    pub acknowledged: At,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Rule {
     /// The log has a record that no publisher sent.
@@ -70,6 +78,8 @@ pub enum Rule {
     CommittedUnacknowledged,
     /// A stream delivered a record that was committed before the stream was opened.
     RepeatedAfterCommit,
+    /// A stream got a partition while a healthy one was still processing it.
+    TwoOwners,
 }
 
 #[derive(Debug)]
@@ -85,6 +95,8 @@ pub struct PubSubHistory {
     pub deliveries: Vec<Delivery>,
     /// When each record's first acknowledgement was sent.
     pub acknowledgements: BTreeMap<Position, At>,
+    /// Those of the streams that ended with `OK`, which promises that their acknowledgements were committed.
+    pub healthy_holds: Vec<Hold>,
     /// When each committed offset was first observed.
     pub commits: BTreeMap<Position, At>,
     /// The result of the final read.
@@ -132,6 +144,7 @@ impl PubSubHistory {
         let mut report = |rule, evidence| violations.push(Violation { rule, evidence });
         self.check_publications(partitions, &mut report);
         self.check_deliveries(&mut report);
+        self.check_owners(&mut report);
         violations
     }
 
@@ -210,6 +223,19 @@ impl PubSubHistory {
             if let Some(at) = self.committed_at(position).filter(|at| !self.is_acknowledged_by(position, *at))
             {
                 report(Rule::CommittedUnacknowledged, format!("{position:?} was committed by {at}"));
+            }
+        }
+    }
+
+    /// A former owner can read a delivery late, so only streams that were opened during a hold count.
+    fn check_owners(&self, report: &mut impl FnMut(Rule, String)) {
+        for hold in &self.healthy_holds {
+            let first = self.deliveries.partition_point(|it| it.received <= hold.received);
+            let mut during = self.deliveries[first..].iter().take_while(|it| it.received < hold.acknowledged);
+            if let Some(rival) =
+                during.find(|it| it.position.partition == hold.partition && it.opened > hold.received)
+            {
+                report(Rule::TwoOwners, format!("{rival:?} during {hold:?}"));
             }
         }
     }
@@ -300,6 +326,18 @@ mod tests {
         assert_breaks(&history, &[]);
         history.publications[0].outcome = PublishOutcome::Stored(at(2));
         assert_breaks(&history, &[Rule::OutOfKeyOrder]);
+    }
+
+    #[test]
+    fn a_partition_has_one_owner_at_a_time() {
+        let mut history = published();
+        deliver(&mut history, 0, 2, At::nanos(10));
+        deliver(&mut history, 0, 3, At::nanos(20));
+        let hold = Hold { partition: 0, received: At::nanos(10), acknowledged: At::nanos(20) };
+        history.healthy_holds = vec![hold, Hold { partition: 1, acknowledged: At::nanos(30), ..hold }];
+        assert_breaks(&history, &[]);
+        history.healthy_holds[0].acknowledged = At::nanos(30);
+        assert_breaks(&history, &[Rule::TwoOwners]);
     }
 
     #[test]

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `stubs` | connections, streams, and the statuses that faults explain |
 //! | `publish` | a publisher with tokens, and a pipelined one without |
-//! | `subscribe` | members that acknowledge in any order, stall, resume and leave |
+//! | `subscribe` | members that work slowly or acknowledge in any order, stall, resume and leave |
 //! | `read` | the group's committed offsets, and the final read |
 //! | `history` | what clients sent and observed, and its check |
 

@@ -211,7 +211,11 @@ fn outcome_of(response: &PublishResponse, index: usize) -> Option<PublishOutcome
         }
         (None, Some(failure)) if failure.is_retriable && failure.is_in_doubt => Some(PublishOutcome::InDoubt),
         (None, Some(failure)) if failure.is_retriable => Some(PublishOutcome::Failed),
-        (None, Some(failure)) if failure.error == "MESSAGE_TOO_LARGE" => Some(PublishOutcome::Rejected),
+        (None, Some(failure))
+            if matches!(&*failure.error, "MESSAGE_TOO_LARGE" | "OPERATION_NOT_ATTEMPTED") =>
+        {
+            Some(PublishOutcome::Rejected)
+        }
         _ => None,
     }
 }

@@ -11,7 +11,9 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 use vltava_proto::pubsub::pub_sub_client::PubSubClient;
 use vltava_proto::pubsub::subscribe_request::Action;
-use vltava_proto::pubsub::{Join, PublishRequest, PublishResponse, SubscribeRequest, SubscribeResponse};
+use vltava_proto::pubsub::{
+    AcknowledgeOffset, Join, PublishRequest, PublishResponse, SubscribeRequest, SubscribeResponse,
+};
 
 /// Also the timeout of a ping, and of connecting.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(4);
@@ -72,10 +74,10 @@ impl Subscription {
         Ok(Self { responses, requests })
     }
 
-    /// Waits for the next delivery. It is safe to cancel.
+    /// Waits for the next response that is not a heartbeat. It is safe to cancel.
     pub async fn receive(&mut self) -> Result<SubscribeResponse, Status> {
         while let Some(response) = self.responses.message().await? {
-            if response.delivery_id != 0 {
+            if response.delivery_id != 0 || !response.notices.is_empty() {
                 return Ok(response);
             }
         }
@@ -83,8 +85,22 @@ impl Subscription {
     }
 
     pub fn acknowledge(&self, delivery_id: u64) {
+        self.send(Action::Acknowledge(delivery_id));
+    }
+
+    /// Acknowledges the delivery's partition up to and including this offset.
+    pub fn acknowledge_offset(&self, delivery: &SubscribeResponse, offset: u64) {
+        let topic = delivery.topic.clone();
+        self.send(Action::AcknowledgeOffset(AcknowledgeOffset {
+            topic,
+            partition: delivery.partition,
+            offset,
+        }));
+    }
+
+    fn send(&self, action: Action) {
         // If the stream has ended, the next read returns its status.
-        let _ = self.requests.send(SubscribeRequest { action: Some(Action::Acknowledge(delivery_id)) });
+        let _ = self.requests.send(SubscribeRequest { action: Some(action) });
     }
 
     /// Leaves the group, without acknowledging further deliveries.
