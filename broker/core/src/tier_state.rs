@@ -31,6 +31,8 @@ struct Known {
     leader_start: Option<(LeaderEpoch, Offset)>,
     /// Where the local log started when this process saw tiering being enabled.
     untiered_below: Offset,
+    /// The log start of the manifest that the cluster's metadata had when this leader began to load it.
+    recorded_start: Offset,
     status: TierStatus,
 }
 
@@ -127,6 +129,14 @@ impl TierState {
 
     pub fn set_untiered_below(&self, offset: Offset) {
         self.lock().get_or_insert_default().untiered_below = offset;
+    }
+
+    pub fn recorded_start(&self) -> Offset {
+        self.lock().as_ref().map_or(Offset::ZERO, |known| known.recorded_start)
+    }
+
+    pub fn set_recorded_start(&self, offset: Offset) {
+        self.lock().get_or_insert_default().recorded_start = offset;
     }
 
     /// Allows local deletions, after a leader has recorded its manifest or a follower has read it.

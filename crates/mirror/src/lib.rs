@@ -16,6 +16,8 @@
 //! | [`group_configs`] | which group configs are copied |
 //! | [`queues`] | the state of a queue from which a failover skips no job |
 //! | [`log_start_holds`] | which topics must be copied before another one deletes records |
+//! | [`source_losses`] | which records a copy keeps although the source no longer has them |
+//! | [`tombstones`] | whether a copy may have missed tombstones |
 //! | [`deferred`] | when the copied state of a queue or schedule may be stored |
 //! | [`cutover`] | what blocks a promotion or a reversal, and how one is undone |
 //! | [`retention`] | which config changes delete records |
@@ -44,8 +46,10 @@ pub mod resync;
 pub mod retention;
 mod selection;
 mod source_batches;
+pub mod source_losses;
 #[cfg(test)]
 mod tests;
+pub mod tombstones;
 
 pub use aborted::{AbortedFilter, AbortedStart};
 pub use comparison::{Fingerprint, LocalTail};

@@ -125,6 +125,10 @@ impl Level {
     pub const REMOVED_TOPICS: Self = Self(6);
     /// The repair of lost replicas among the recent ones, a kind that earlier releases do not know.
     pub const LOST_REPLICA_REPAIRS: Self = Self(6);
+    /// The offsets of an accepted loss in the remote store, which earlier releases would drop.
+    pub const TIER_LOSSES: Self = Self(6);
+    /// The time at which a mirror created a topic, which earlier releases would drop.
+    pub const COPY_AGES: Self = Self(6);
 
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);

@@ -20,6 +20,20 @@ pub struct AdoptionPlan {
     pub losses: Vec<RecordLoss>,
 }
 
+impl AdoptionPlan {
+    /// The end of the records that disappear although this cluster never deleted them. A mirror must keep its copy of
+    /// them. It detects records that were replaced by comparing them.
+    pub fn lost_below(&self) -> Offset {
+        let ends = self.losses.iter().filter_map(|loss| match loss {
+            RecordLoss::Trimmed(offsets) | RecordLoss::Deleted(offsets) | RecordLoss::Gap(offsets) => {
+                Some(offsets.end)
+            }
+            _ => None,
+        });
+        ends.max().unwrap_or_default()
+    }
+}
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum RecordLoss {
     /// The log starts after these offsets.

@@ -235,6 +235,12 @@ impl PartitionShared {
         self.known_log_start().unwrap_or(Offset::ZERO)
     }
 
+    /// The log start for a fetch response, which cannot say that it is unknown. With 0, a mirror would conclude that its
+    /// copy lacks old records.
+    pub fn reported_log_start(&self) -> Offset {
+        self.known_log_start().unwrap_or_else(|| self.tier.recorded_start())
+    }
+
     /// The first offset of the log on this broker's disk, which is all that replication knows of.
     pub fn local_log_start(&self) -> Offset {
         self.offsets.log_start()

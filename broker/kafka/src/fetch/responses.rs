@@ -63,7 +63,7 @@ fn with_offsets(position: &Position) -> PartitionData {
     PartitionData {
         high_watermark: offset(position.reported_end(Isolation::ReadUncommitted)),
         last_stable_offset,
-        log_start_offset: offset(position.handle.shared().log_start()),
+        log_start_offset: offset(position.handle.shared().reported_log_start()),
         ..blank()
     }
 }

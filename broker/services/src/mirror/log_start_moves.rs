@@ -27,12 +27,13 @@ impl LogStartMoves {
         }
     }
 
-    /// Each move is limited to the records that are replicated by now.
+    /// Each move is limited to the records that are replicated by now. A tiered log waits until its own start is known.
     pub fn pending(&self) -> Vec<LogStartMove> {
         let mut moves = lock(&self.0);
         moves.retain(|_, it| it.is_pending());
         let stable = moves
             .values()
+            .filter(|it| it.handle.shared().known_log_start().is_some())
             .map(|it| LogStartMove { start: it.start.min(it.handle.shared().last_stable()), ..it.clone() });
         stable.filter(LogStartMove::is_pending).collect()
     }

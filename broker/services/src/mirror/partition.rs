@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use vltava_broker_core::state::BrokerState;
 use vltava_kafka_client::{Error, FetchPosition, FetchedRecords, LogEnds, TopicPartition};
 use vltava_metadata::{MirroredTopic, MissedRange};
+use vltava_mirror::tombstones::{CopyAges, TombstoneRisk};
 use vltava_mirror::{
     AbortedStart, BATCH_OFFSETS_MAX, ConfigGate, Copier, CopyError, CopyStep, LocalTail, SourceOffsets,
     SourceResponse,
@@ -45,7 +46,7 @@ pub(super) struct PartitionTask {
     status: Arc<Mutex<PartitionStatus>>,
     /// When the copy of an empty log began. It cannot need tombstones that were removed before.
     empty_at: Option<Instant>,
-    /// When the oldest local segment was created. It stands in for `empty_at` after a pause or a leader change.
+    /// When the oldest local segment was created. Below [`Level::COPY_AGES`], it stands in for the age of the copy.
     created_ms: Option<i64>,
     suspicious_since: Option<Instant>,
 }
@@ -131,7 +132,11 @@ impl PartitionTask {
                         Box::pin(self.check_configs(offsets)).await?;
                         gate.record_check(offsets.high_watermark);
                     }
-                    if copier.has_cleaned_offsets() && self.empty_at.is_none() && self.created_ms.is_none() {
+                    if copier.has_cleaned_offsets()
+                        && self.empty_at.is_none()
+                        && self.created_ms.is_none()
+                        && self.state.image().level() < Level::COPY_AGES
+                    {
                         self.created_ms = Some(Box::pin(self.log.created_ms()).await?);
                     }
                     self.record_progress(&copier, offsets, &batches);
@@ -234,13 +239,23 @@ impl PartitionTask {
         status.is_uncompared = copier.is_uncompared();
         if copier.has_cleaned_offsets() && !status.may_lack_tombstones {
             let config = self.state.topic_config(self.topic.id);
-            let lag_ms = status.progress(high_watermark, self.state.clock.now_ms()).lag_ms.unwrap_or(0);
-            let copy_ms = self.empty_at.map_or(u64::MAX, |at| at.elapsed().as_millis() as u64);
-            let replica_age_ms = self.created_ms.map_or(copy_ms, |at| self.state.clock.now_ms().abs_diff(at));
-            let is_late = config.cleanup.compact && lag_ms.min(copy_ms) > config.delete_retention_ms;
-            if is_late && replica_age_ms <= config.delete_retention_ms {
-                status.relies_on_replica_age = true;
-            } else if is_late {
+            let now_ms = self.state.clock.now_ms();
+            let age = |since_ms: i64| now_ms.abs_diff(since_ms);
+            let ages = CopyAges {
+                lag: status.progress(high_watermark, now_ms).lag_ms.unwrap_or(0),
+                copy: self
+                    .empty_at
+                    .map(|at| at.elapsed().as_millis() as u64)
+                    .or(self.topic.created_ms.map(age)),
+                replica: self.created_ms.map(age),
+            };
+            let risk = if config.cleanup.compact {
+                ages.risk(config.delete_retention_ms)
+            } else {
+                TombstoneRisk::None
+            };
+            status.relies_on_replica_age |= risk == TombstoneRisk::Unknown;
+            if risk == TombstoneRisk::Possible {
                 status.may_lack_tombstones = true;
                 tracing::warn!(mirror = %self.link.name, partition = %self.source,
                     "the lag exceeds delete.retention.ms, so tombstones may be missing: run `vltava mirror verify`");

@@ -1,20 +1,22 @@
 //! What this cluster tells a mirror that copies from it, beyond what the Kafka protocol can express.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message;
 use vltava_broker_core::requests::{Caller, Operation, Resource, may};
 use vltava_coordinator::GroupId;
-use vltava_metadata::ConfigTarget;
+use vltava_metadata::{ConfigTarget, Image};
 use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::v1::mirror_export_request::Subject;
 use vltava_proto::v1::{
     CatalogGroup, ConfiguredGroups, MirrorDescription, MirrorExportRequest, MirrorExportResponse,
-    MirrorRecord, MirrorTopicStatus,
+    MirrorRecord, MirrorTopicStatus, PartitionOffset,
 };
 
 use super::MirrorControl;
+use super::view::partition_offset;
 use crate::backup;
 use crate::groups::requests;
 
@@ -39,6 +41,7 @@ pub async fn export(control: &MirrorControl, caller: &Caller, body: Bytes) -> Re
         Some(Subject::ConfiguredGroups(_)) => {
             response.configured_groups = Some(configured_groups(control, caller).await?);
         }
+        Some(Subject::LostRecords(_)) => response.lost_records = lost_records(control, caller).await?,
         None => response.mirrors = mirrored_topics(control, caller).await?,
     }
     Ok(response.encode_to_vec().into())
@@ -75,16 +78,29 @@ async fn configured_groups(control: &MirrorControl, caller: &Caller) -> Result<C
     Ok(ConfiguredGroups { group_ids })
 }
 
+/// For responses by which the other cluster decides which of the two is the primary, or what it may delete.
+async fn latest_image(control: &MirrorControl) -> Result<Arc<Image>, Refusal> {
+    if !control.state.read_index.catch_up().await {
+        return Err(Refusal::new(ErrorCode::NotController, "the broker has no contact with its controller"));
+    }
+    Ok(control.state.image())
+}
+
+async fn lost_records(control: &MirrorControl, caller: &Caller) -> Result<Vec<PartitionOffset>, Refusal> {
+    let image = latest_image(control).await?;
+    let visible = image.tiers().losses().filter(|(of, _)| {
+        image
+            .stored_topic(of.topic)
+            .is_some_and(|it| may(caller, Operation::Describe, &Resource::Topic(&it.name)))
+    });
+    Ok(visible.map(|(partition, end)| partition_offset(*partition, end.get())).collect())
+}
+
 async fn mirrored_topics(
     control: &MirrorControl,
     caller: &Caller,
 ) -> Result<Vec<MirrorDescription>, Refusal> {
-    let state = &control.state;
-    // The other cluster decides by this response which of the two is the primary.
-    if !state.read_index.catch_up().await {
-        return Err(Refusal::new(ErrorCode::NotController, "the broker has no contact with its controller"));
-    }
-    let image = state.image();
+    let image = latest_image(control).await?;
     let mut by_origin: BTreeMap<&str, Vec<MirrorTopicStatus>> = BTreeMap::new();
     for record in image.mirrors().topics() {
         let Some(topic) = image.topic(record.id) else { continue };

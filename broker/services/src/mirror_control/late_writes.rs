@@ -3,6 +3,7 @@
 
 use vltava_kafka_client::{Cluster, Metadata, OffsetKind};
 use vltava_mirror::cutover::evidence;
+use vltava_mirror::resync::surplus;
 use vltava_model::{MirrorState, Refusal};
 use vltava_proto::v1::change_mirror_request::Change;
 use vltava_proto::v1::{LateWritesReport, MirrorProblem, MirrorProblemKind as Kind};
@@ -10,7 +11,7 @@ use vltava_proto::v1::{LateWritesReport, MirrorProblem, MirrorProblemKind as Kin
 use super::MirrorControl;
 use super::source::SourceEnds;
 use super::topic_sync::TopicSync;
-use super::view::{LocalTopic, MirrorView, id_bytes, names, surplus};
+use super::view::{LocalTopic, MirrorView, id_bytes, names};
 use crate::groups::topic::OFFSETS;
 use crate::mirror;
 

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use vltava_kafka_client::{Cluster, OffsetKind};
 use vltava_metadata::TopicImage;
+use vltava_mirror::resync::surplus;
 use vltava_model::Refusal;
 use vltava_proto::v1::{MirrorProblem, MirrorProblemKind, MissedOffsets};
 
 use super::MirrorControl;
 use super::brokers::Reports;
 use super::source::SourceEnds;
-use super::view::{LocalTopic, MirrorView, blocked, names, surplus};
+use super::view::{LocalTopic, MirrorView, blocked, names};
 
 /// Every deletion waits briefly for the groups and results that depend on it.
 const HOLD_WARNING_AFTER: Duration = Duration::from_secs(10);

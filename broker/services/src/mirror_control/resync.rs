@@ -16,10 +16,13 @@ use vltava_broker_core::configs;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
 use vltava_kafka_client::{Cluster, Configs, Error, OffsetKind};
 use vltava_metadata::{ConfigTarget, TopicImage};
-use vltava_mirror::resync::{FAILOVER_ADVICE, Role, RoleError, TopicHistory, surplus_origin};
+use vltava_mirror::resync::{
+    FAILOVER_ADVICE, Role, RoleError, TopicHistory, schema_advice, stored_surplus, surplus, surplus_origin,
+};
 use vltava_mirror::retention::deletes_sooner;
+use vltava_mirror::source_losses::SourceLosses;
 use vltava_model::configs::table::DELETE_PROTECTION;
-use vltava_model::{ErrorCode, Level, MirrorState, Refusal, TopicId};
+use vltava_model::{ErrorCode, Level, MirrorState, Refusal, TopicId, schema_registry};
 use vltava_proto::v1::{
     self, MirrorChange, MirrorTask, MirrorTopicChange, MirrorTopicsRequest, MirroredTopicRecord,
 };
@@ -31,7 +34,7 @@ use super::demotion::attachment;
 use super::source::{self, Lineage, SourceEnds, source_error};
 use super::topic_sync::TOPICS_PER_STEP;
 use super::transitions::{self, audit, topic_change, transition};
-use super::view::{MirrorView, TopicFilter, blocked, id_bytes, images, names, surplus};
+use super::view::{MirrorView, TopicFilter, blocked, id_bytes, images, names};
 use super::{MirrorControl, log_starts};
 
 /// How long a step is retried: long enough for an election.
@@ -43,6 +46,8 @@ struct Candidate {
     local: Option<Arc<TopicImage>>,
     /// The source's record of the cutover, if this cluster was the topic's primary.
     cutover: Option<MirroredTopicRecord>,
+    /// The offsets that are copied into a surplus topic.
+    saved: Vec<v1::MissedOffsets>,
 }
 
 /// What happens to a former primary's topic that has a surplus.
@@ -194,6 +199,7 @@ impl Resync<'_> {
                 self.change.warnings.push(format!(
                     "topic {name} exists only here, and stays writable: copy its records to the source, or delete it"
                 ));
+                self.change.warnings.extend((name == schema_registry::TOPIC).then(|| schema_advice(name)));
             }
         }
         for name in metadata.topics.keys().filter(|name| filter.matches(name)) {
@@ -205,6 +211,7 @@ impl Resync<'_> {
                 self.change.warnings.push(format!(
                     "topic {name} is left as it is, because it is not a copy of the source's: name it with --topic to replace it"
                 ));
+                self.change.warnings.extend((name == schema_registry::TOPIC).then(|| schema_advice(name)));
             }
         }
         Ok(candidates)
@@ -308,7 +315,8 @@ impl Resync<'_> {
         is_incomplete: bool,
     ) -> Result<Option<Candidate>, RoleError> {
         let local = self.view.image.topic_named(name);
-        let candidate = Candidate { name: name.to_owned(), local: local.cloned(), cutover: None };
+        let candidate =
+            Candidate { name: name.to_owned(), local: local.cloned(), cutover: None, saved: Vec::new() };
         let Some(local) = local else { return Ok(self.is_explicit().then_some(candidate)) };
         let own = self.view.image.mirrors().topic(local.id).map(|record| record.to_record());
         let source_id = source_id.map(id_bytes);
@@ -344,9 +352,10 @@ impl Resync<'_> {
         let reports = brokers::read_bounds(state, &self.request.name, &topics).await;
         let names: Vec<_> = topics.iter().map(|topic| topic.name.to_string()).collect();
         let source_starts = SourceEnds::read(&self.source, &names, OffsetKind::LogStart).await?;
+        let losses = source::losses(&self.source).await?;
         self.change.topics.clear();
-        for candidate in std::mem::take(candidates) {
-            match self.plan_topic(&candidate, &reports, &source_starts).await {
+        for mut candidate in std::mem::take(candidates) {
+            match self.plan_topic(&mut candidate, &reports, &source_starts, &losses).await {
                 Ok(plan) => {
                     self.change.topics.push(plan);
                     candidates.push(candidate);
@@ -359,13 +368,20 @@ impl Resync<'_> {
 
     async fn plan_topic(
         &self,
-        candidate: &Candidate,
+        candidate: &mut Candidate,
         reports: &Reports,
         source_starts: &SourceEnds,
+        losses: &SourceLosses,
     ) -> Result<MirrorTopicChange, Refusal> {
         let mut plan = MirrorTopicChange { is_replaced: true, ..topic_change(&candidate.name, Vec::new()) };
         let Some(local) = &candidate.local else { return Ok(plan) };
         plan.ends = reports.ends(local)?;
+        let source_id = source_starts.topic_id(&candidate.name);
+        if !self.is_explicit() && losses.has_topic(source_id) {
+            for (partition, start) in (0..).zip(reports.starts(local)?) {
+                losses.check(source_id, partition, start).map_err(blocked)?;
+            }
+        }
         if let Some(cutover) = &candidate.cutover {
             // In a reversal the starts differ only by the last moments of retention, which must not hold it up.
             if self.request.allow_deletion {
@@ -400,12 +416,19 @@ impl Resync<'_> {
                     .map_err(|it| blocked(format!("{}: repeat the command later", it.message)))?;
             }
             match Box::pin(self.plan_cut(local, candidate.cutover.as_ref(), &plan, source_starts)).await {
-                Ok(cut) => return Ok(cut),
+                Ok(cut) => plan = cut,
                 Err(CutError::Impossible(obstacle)) => plan.replacement_reason = obstacle.to_string(),
                 Err(CutError::Refused(refusal)) => return Err(refusal),
             }
+            // A deleted topic expires, so a replacement saves its surplus too.
+            if let Some(cutover) = &candidate.cutover {
+                candidate.saved = stored_surplus(&reports.starts(local)?, &plan.ends, &cutover.ends);
+                if !candidate.saved.is_empty() {
+                    plan.surplus_topic = self.name_surplus_topic(local, cutover, &plan.ends)?;
+                }
+            }
         }
-        if self.is_protected(local) {
+        if plan.is_replaced && self.is_protected(local) {
             if !self.is_explicit() {
                 return Err(blocked("it has delete.protection: name it with --topic to replace it anyway"));
             }

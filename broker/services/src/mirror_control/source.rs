@@ -8,7 +8,8 @@ use vltava_kafka::messages::vltava_export_request::VltavaExportRequest;
 use vltava_kafka_client::{
     Cluster, Error, Metadata, OffsetKind, Reservation, TopicPartition as SourcePartition,
 };
-use vltava_model::{ClusterId, ErrorCode, Offset, Refusal};
+use vltava_mirror::source_losses::SourceLosses;
+use vltava_model::{ClusterId, ErrorCode, Offset, Refusal, TopicId};
 use vltava_proto::v1::mirror_export_request::Subject;
 use vltava_proto::v1::{MirrorExportRequest, MirrorExportResponse, MirrorState, MirroredTopicRecord};
 
@@ -57,6 +58,10 @@ impl SourceEnds {
         self.metadata
             .topic(topic)
             .is_err_and(|error| error.code() == Some(ErrorCode::UnknownTopicOrPartition))
+    }
+
+    pub fn topic_id(&self, topic: &str) -> Option<TopicId> {
+        self.metadata.topic(topic).ok()?.id
     }
 
     pub fn get(&self, partition: &SourcePartition) -> Option<Offset> {
@@ -113,6 +118,12 @@ pub(super) async fn export(
     export
         .map(|contents| Some(Export { contents, memory }))
         .map_err(|error| blocked(format!("the source's export is malformed: {error}")))
+}
+
+/// Empty for Kafka and for releases up to 0.5.0, which do not record their losses.
+pub(super) async fn losses(source: &Cluster) -> Result<SourceLosses, Refusal> {
+    let export = export(source, None, Some(Subject::LostRecords(true))).await?;
+    Ok(export.map(|export| SourceLosses::new(&export.contents.lost_records)).unwrap_or_default())
 }
 
 /// A topic that the source itself mirrors, or has mirrored.

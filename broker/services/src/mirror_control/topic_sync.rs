@@ -31,6 +31,9 @@ const PARTITIONS_PER_REQUEST: u32 = 500;
 const SCHEMA_ADVICE: &str = "a registry in this cluster would resolve their schema ids wrongly or not at all. Add _schemas \
                              to the mirror's --topics, unless clients keep using the source's registry";
 
+const LEFT_AT_FORMER_PRIMARY: &str = "the source has a topic of this name that is not copied, because the mirror has failed \
+                                      over: run `vltava mirror resync` at the source, which says how to keep its records";
+
 pub(super) struct TopicSync<'a> {
     control: &'a MirrorControl,
     view: &'a MirrorView,
@@ -85,7 +88,7 @@ impl<'a> TopicSync<'a> {
         })
     }
 
-    /// Creates the selected topics and updates those that follow.
+    /// Creates the selected topics and updates those that follow. After a failover, it only reports new topics.
     pub async fn copy_all(&mut self) -> Result<(), Refusal> {
         let is_wanted = |name: &&String| match self.view.topics.get(name.as_str()) {
             Some(topic) => topic.record.state == MirrorState::Following,
@@ -97,6 +100,15 @@ impl<'a> TopicSync<'a> {
             }
         };
         let names: Vec<String> = self.metadata.topics.keys().filter(is_wanted).cloned().collect();
+        // The source may have taken so long to respond that a failover has completed since the round began.
+        let current = MirrorView::find(&self.control.state, self.view.name());
+        if current.is_ok_and(|view| view.has_failed_over()) {
+            let view = self.view;
+            for name in names.iter().filter(|name| !view.topics.contains_key(name.as_str())) {
+                self.report(Kind::Warning, name, LEFT_AT_FORMER_PRIMARY.to_owned());
+            }
+            return Ok(());
+        }
         if !self.view.is_promoted() {
             self.report_deleted();
         }

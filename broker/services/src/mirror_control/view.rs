@@ -9,8 +9,8 @@ use vltava_broker_core::state::BrokerState;
 use vltava_metadata::{Image, Mirror, MirroredTopic, TopicImage};
 use vltava_mirror::Selection;
 use vltava_mirror::cutover::stops::StopPurpose;
-use vltava_model::{ErrorCode, MirrorState, Refusal, TopicId};
-use vltava_proto::v1::{MirrorProblem, MirrorProblemKind, MirrorTopicEnds, MissedOffsets};
+use vltava_model::{ErrorCode, MirrorState, Refusal, TopicId, TopicPartition};
+use vltava_proto::v1::{MirrorProblem, MirrorProblemKind, MirrorTopicEnds, PartitionOffset};
 
 pub(super) struct MirrorView {
     pub image: Arc<Image>,
@@ -115,6 +115,15 @@ impl MirrorView {
             && self.topics.values().all(|topic| topic.record.state == MirrorState::Promoted)
     }
 
+    /// Whether this cluster has taken over all topics, at least one of them without the source's consent. The source is
+    /// then a former primary, whose state is outdated.
+    pub fn has_failed_over(&self) -> bool {
+        let records = || self.topics.values().map(|topic| &topic.record);
+        // A topic with an offline partition stays stopped until its failover is repeated.
+        records().all(|it| !it.is_demoted && (it.is_failover || it.state == MirrorState::Promoted))
+            && records().any(|it| it.is_failover)
+    }
+
     pub fn problem(&self, kind: MirrorProblemKind, topic: &str, cause: impl ToString) -> MirrorProblem {
         MirrorProblem {
             mirror: self.name().to_owned(),
@@ -159,6 +168,10 @@ pub(super) fn id_bytes(id: TopicId) -> Bytes {
     id.to_wire()
 }
 
+pub(super) fn partition_offset(partition: TopicPartition, offset: u64) -> PartitionOffset {
+    PartitionOffset { topic_id: id_bytes(partition.topic), partition: partition.partition.get(), offset }
+}
+
 pub(super) fn images(topics: &[LocalTopic]) -> Vec<Arc<TopicImage>> {
     topics.iter().map(|topic| topic.image.clone()).collect()
 }
@@ -170,14 +183,4 @@ pub(super) fn names(topics: &[LocalTopic]) -> Vec<String> {
 /// The request is valid, but the state of the mirror or of its source does not allow it now.
 pub(super) fn blocked(reason: impl ToString) -> Refusal {
     Refusal::new(ErrorCode::PolicyViolation, reason.to_string())
-}
-
-/// The offsets that logs with these `ends` have beyond the ends that a cutover recorded.
-pub(super) fn surplus(ends: &[u64], recorded: &[u64]) -> Vec<MissedOffsets> {
-    let ranges = (0_u32..).zip(ends).map(|(partition, end)| {
-        // A partition that was added later has no recorded end.
-        let start = recorded.get(partition as usize).copied().unwrap_or(0);
-        MissedOffsets { partition, start, end: *end }
-    });
-    ranges.filter(|range| range.start < range.end).collect()
 }

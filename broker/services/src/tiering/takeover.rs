@@ -32,6 +32,8 @@ pub struct VerifiedManifest {
 /// Reads and verifies the newest manifest, and makes its records readable even if nothing can be written.
 pub async fn load(replica: &TieredReplica) -> Result<VerifiedManifest, TieringError> {
     let TieredReplica { state, remote, .. } = replica;
+    let last_known = state.image().tiers().progress(replica.handle.partition()).unwrap_or_default();
+    replica.tier().set_recorded_start(last_known.manifest.log_start);
     let verdict = identity::verdict(state, remote).await;
     let recorded = state.image().tiers().progress(replica.handle.partition());
     if recorded.is_some() {
@@ -125,7 +127,12 @@ pub async fn record(replica: &TieredReplica, manifest: &Manifest) -> Result<(), 
         store_id: store.to_wire(),
         leader_epoch: replica.epoch.get(),
         tier: Some(
-            RecordedTier { partition, progress: TierProgress { manifest, adoption: None } }.to_record(),
+            RecordedTier {
+                partition,
+                progress: TierProgress { manifest, adoption: None },
+                lost_below: Offset::ZERO,
+            }
+            .to_record(),
         ),
     };
     let call =

@@ -30,6 +30,8 @@ struct Tier {
     end_offset: u64,
     last_segment: String,
     adoption: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lost_below: Option<u64>,
 }
 
 impl From<&Image> for TiersView {
@@ -47,6 +49,7 @@ impl From<&Image> for TiersView {
                 end_offset: manifest.end.get(),
                 last_segment: format!("{:016x}", manifest.last_segment),
                 adoption: adoption.map(adoption_text),
+                lost_below: Some(image.tiers().lost_below(id).get()).filter(|offset| *offset > 0),
             })
         });
         let store = image.tiers().store();

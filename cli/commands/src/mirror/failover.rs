@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use vltava_health::duration_text;
-use vltava_mirror::cutover::is_demoted;
+use vltava_mirror::cutover::{failure, is_demoted};
 use vltava_proto::v1::{MirrorChange, MirrorDescription, MirrorTopicsRequest};
 
 use super::report::{Report, confirm, some_of};
@@ -23,7 +23,7 @@ const RETRY_TIME: Duration = Duration::from_secs(30);
 const LOSS: &str = "\
 Records that were not copied, and all written after the last contact, are lost here, and their offsets are used again.
 Topics and partitions that were added in the last 30 seconds before that contact may be missing, and are not listed.
-Transactions over several partitions may be incomplete, and a consumer group may be past input whose output is lost.
+Transactions over several partitions may be incomplete.
 Recent jobs and scheduled records may be delivered again.
 A group that began after the last copy of groups starts where its reset policy says.
 ";
@@ -58,7 +58,8 @@ struct PartitionLoss<'a> {
     topic: &'a str,
     partition: u32,
     end_offset: u64,
-    /// The offsets that the source is known to have had beyond `end_offset`. Unknown if the leader has had no contact.
+    /// The offsets that the source is known to have had beyond `end_offset`. Unknown if the leader has had no
+    /// contact, or if the copy has failed.
     last_known_lag: Option<u64>,
     last_contact_ms: Option<u64>,
     /// A stopped primary is no copy, so it has no lag to report.
@@ -111,6 +112,7 @@ fn warnings(selection: &TopicArgs, mirror: &MirrorDescription, topics: &BTreeSet
     }
     warnings.extend(uncopied_topics(mirror));
     warnings.extend(cutover.warnings());
+    warnings.extend(cutover.failover_warnings());
     warnings.extend(checks::retention_warnings(&cutover));
     let late_starts = cutover.late_starts();
     if !late_starts.is_empty() {
@@ -141,6 +143,7 @@ fn losses<'a>(before: &MirrorDescription, change: &'a MirrorChange) -> Vec<Parti
                 end_offset: *end,
                 is_primary: statuses.get(&topic.name).is_some_and(|topic| is_demoted(topic)),
                 last_known_lag: status
+                    .filter(|_| statuses.get(&topic.name).is_some_and(|topic| failure(topic).is_none()))
                     .and_then(|status| Some(status.last_source_end_offset?.saturating_sub(*end))),
                 last_contact_ms: status.and_then(|status| status.last_contact_ms),
             });

@@ -7,7 +7,7 @@ use clap::Args;
 use vltava_client::Admin;
 use vltava_health::shell::CommandLine;
 use vltava_mirror::cutover::is_pending;
-use vltava_mirror::resync::is_failed_over;
+use vltava_mirror::resync::{is_failed_over, removed_schemas_advice};
 use vltava_proto::v1::{
     MirrorChange, MirrorDescription, MirrorState, MirrorTopicChange, MirrorTopicsRequest, MissedOffsets,
 };
@@ -97,6 +97,7 @@ pub async fn run(args: ResyncArgs, context: &Context) -> CliResult {
         warnings.retain(|warning| !change.warnings.contains(warning));
         change.warnings.extend(warnings);
     }
+    change.warnings.extend(removed_schemas_advice(&change.topics));
     let report = Report::new(&selection.name, selection.dry_run, &change);
     output::print(context.format, &report, |report| render(&change) + &report.summary("resynced"))?;
     report.finish()
@@ -170,9 +171,17 @@ fn render(change: &MirrorChange) -> String {
             if topic.surplus.is_empty() && topic.missing.is_empty() {
                 lines.push("  Any of its records may be missing at the source.\n".to_owned());
             }
+            if !topic.surplus_topic.is_empty() {
+                lines.push(format!(
+                    "  Its records from after the cutover move to topic {}.\n",
+                    topic.surplus_topic
+                ));
+            }
             let undelete =
                 CommandLine::new("topics undelete").operand(name).option("--as", &format!("{name}-surplus"));
-            lines.push(format!("  To keep its records, then run `{undelete}`.\n"));
+            lines.push(format!(
+                "  To keep its records, then run `{undelete}` before the deleted topic expires.\n"
+            ));
         }
     }
     lines.concat()

@@ -119,6 +119,7 @@ fn successor(
         after.former_topic_ids.clone_from(&before.former_topic_ids);
         after.is_demoted = before.is_demoted && after.state == MirrorState::Stopped;
         after.missed.clone_from(&before.missed);
+        after.created_ms = before.created_ms;
         after.may_lack_tombstones = before.may_lack_tombstones;
         if is_repetition(before, &after) {
             return Ok(before.clone());

@@ -21,6 +21,7 @@ fn tier(topic: TopicId, number: u64) -> RecordedTier {
     RecordedTier {
         partition: TopicPartition::new(topic, PartitionIndex::new(0)),
         progress: TierProgress { manifest, adoption: None },
+        lost_below: Offset::ZERO,
     }
 }
 
@@ -67,7 +68,7 @@ fn only_the_leader_records_manifests_and_only_in_order() {
     cluster.fence(1);
     assert_eq!(report(&mut cluster, 1, 0, tier(topic, 3)), Err(ErrorCode::FencedLeaderEpoch));
 
-    let RecordedTier { partition, progress } = tier(topic, 2);
+    let RecordedTier { partition, progress, .. } = tier(topic, 2);
     let restored = |cluster: &Cluster| {
         Image::from_snapshot(&cluster.view().image.to_snapshot()).unwrap().tiers().progress(partition)
     };

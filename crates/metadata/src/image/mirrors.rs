@@ -50,6 +50,7 @@ pub struct MirroredTopic {
     pub late_writes: String,
     pub may_lack_tombstones: bool,
     pub time_ms: Option<i64>,
+    pub created_ms: Option<i64>,
     pub version: u64,
     pub cuts: LogCuts,
 }
@@ -230,6 +231,7 @@ impl MirroredTopic {
             late_writes: record.late_writes.clone(),
             may_lack_tombstones: record.may_lack_tombstones,
             time_ms: record.time_ms,
+            created_ms: record.created_ms,
             missed: record.missed.iter().map(MissedRange::from_proto).collect::<Result<_, _>>()?,
             version: record.version,
         })
@@ -250,6 +252,7 @@ impl MirroredTopic {
             late_writes: self.late_writes.clone(),
             may_lack_tombstones: self.may_lack_tombstones,
             time_ms: self.time_ms,
+            created_ms: self.created_ms,
             missed: self.missed.iter().map(|range| range.to_proto()).collect(),
             version: self.version,
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use vltava_model::tier::{ManifestVersion, TierAdoption, TierProgress};
-use vltava_model::{LeaderEpoch, PartitionIndex, StoreId, TopicId, TopicPartition};
+use vltava_model::{LeaderEpoch, Offset, PartitionIndex, StoreId, TopicId, TopicPartition};
 use vltava_proto::v1::tier_record::Adoption;
 use vltava_proto::v1::{RemoteStoreRecord, TierRecord};
 
@@ -22,12 +22,15 @@ pub struct RecordedStore {
 pub struct RecordedTier {
     pub partition: TopicPartition,
     pub progress: TierProgress,
+    /// The end of the records whose loss an operator has accepted. A lower value than the recorded one has no effect.
+    pub lost_below: Offset,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TiersImage {
     store: Option<RecordedStore>,
     topics: OrdMap<TopicId, OrdMap<PartitionIndex, TierProgress>>,
+    losses: OrdMap<TopicPartition, Offset>,
 }
 
 impl TiersImage {
@@ -51,11 +54,20 @@ impl TiersImage {
         )
     }
 
+    /// The partitions that have lost records, each with the offset after the last of them.
+    pub fn losses(&self) -> impl Iterator<Item = (&TopicPartition, &Offset)> {
+        self.losses.iter()
+    }
+
+    pub fn lost_below(&self, partition: TopicPartition) -> Offset {
+        self.losses.get(&partition).copied().unwrap_or_default()
+    }
+
     pub(crate) fn iter(&self) -> impl Iterator<Item = RecordedTier> {
-        self.topics.iter().flat_map(|(topic, partitions)| {
-            partitions.iter().map(|(index, progress)| RecordedTier {
-                partition: TopicPartition::new(*topic, *index),
-                progress: *progress,
+        self.topics.iter().flat_map(move |(topic, partitions)| {
+            partitions.iter().map(move |(index, progress)| {
+                let partition = TopicPartition::new(*topic, *index);
+                RecordedTier { partition, progress: *progress, lost_below: self.lost_below(partition) }
             })
         })
     }
@@ -66,10 +78,15 @@ impl TiersImage {
 
     pub(super) fn set_progress(&mut self, tier: RecordedTier) {
         self.topics.entry(tier.partition.topic).or_default().insert(tier.partition.partition, tier.progress);
+        if tier.lost_below > self.lost_below(tier.partition) {
+            self.losses.insert(tier.partition, tier.lost_below);
+        }
     }
 
     pub(super) fn forget(&mut self, topic: TopicId) {
-        self.topics.remove(&topic);
+        for index in self.topics.remove(&topic).unwrap_or_default().keys() {
+            self.losses.remove(&TopicPartition::new(topic, *index));
+        }
     }
 }
 
@@ -103,7 +120,11 @@ impl RecordedTier {
             Some(Adoption::SupersedesFrom(from)) => Some(TierAdoption::Supersede { from: offset(from)? }),
         };
         let partition = TopicPartition::new(topic, PartitionIndex::new(record.partition));
-        Ok(Self { partition, progress: TierProgress { manifest, adoption } })
+        Ok(Self {
+            partition,
+            progress: TierProgress { manifest, adoption },
+            lost_below: offset(record.lost_below)?,
+        })
     }
 
     pub fn to_record(&self) -> TierRecord {
@@ -116,6 +137,7 @@ impl RecordedTier {
             log_start: manifest.log_start.get(),
             end: manifest.end.get(),
             last_segment: manifest.last_segment,
+            lost_below: self.lost_below.get(),
             adoption: adoption.map(|adoption| match adoption {
                 TierAdoption::Continue => Adoption::Continues(true),
                 TierAdoption::ResumeAtEnd { log_end_max } => Adoption::ResumesUpTo(log_end_max.get()),

@@ -33,3 +33,8 @@ pub fn is_pending(topic: &MirrorTopicStatus) -> bool {
 pub fn is_demoted(topic: &MirrorTopicStatus) -> bool {
     topic.record.as_ref().is_some_and(|record| record.demoted)
 }
+
+/// Why the topic has failed, if it has.
+pub fn failure(topic: &MirrorTopicStatus) -> Option<&str> {
+    topic.record.as_ref().filter(|record| record.state() == MirrorState::Failed).map(|record| &*record.reason)
+}

@@ -9,11 +9,13 @@ use vltava_proto::v1::{
 };
 
 use super::evidence::{MISSED_TOMBSTONES, missed_offsets};
-use super::is_pending;
+use super::{failure, is_pending};
 use crate::Overrides;
 use crate::retention::can_delete;
 
 pub const LOSS_REMEDY: &str = "to cut over in spite of this, add --accept-loss";
+const SKIPPED_INPUT: &str = "a consumer group may be past input whose output is lost, with or without transactions: if it \
+                             writes to another topic, move it back with `vltava groups reset-offsets` before you start it";
 
 /// The topics of a mirror that move together.
 pub struct Cutover<'a> {
@@ -108,6 +110,31 @@ impl Cutover<'_> {
             if group.state() == MirrorGroupState::Moved && !group.reason.is_empty() {
                 warnings.push(format!("group {}: {}", group.group_id, group.reason));
             }
+        }
+        warnings
+    }
+
+    /// What only a failover accepts: copies that had stopped before it, and groups that are ahead of their results.
+    pub fn failover_warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::from_iter(self.pending().filter_map(|topic| {
+            let reason = failure(topic)?;
+            Some(format!(
+                "topic {} had failed, so it may lack any of the source's records: {reason}",
+                topic.name
+            ))
+        }));
+        // A lost source stalls every topic for the same reason.
+        let mut stalled: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+        for problem in &self.mirror.problems {
+            if problem.kind() == Kind::Stalled && self.topics.contains(&problem.topic) {
+                stalled.entry(&problem.cause).or_default().insert(&problem.topic);
+            }
+        }
+        for (cause, topics) in stalled {
+            warnings.push(format!("the copy of {} had stalled: {cause}", Vec::from_iter(topics).join(", ")));
+        }
+        if self.mirror.settings.as_ref().is_some_and(|it| !it.groups.is_empty()) {
+            warnings.push(SKIPPED_INPUT.to_owned());
         }
         warnings
     }
@@ -288,5 +315,17 @@ mod tests {
             counts(&MirrorDescription { groups: vec![group], ..mirror() }, |it| it.warnings()),
             [1, 1, 0]
         );
+    }
+
+    #[test]
+    fn a_failover_names_failed_and_stalled_topics() {
+        let mut mirror = mirror();
+        assert_eq!(counts(&mirror, |it| it.failover_warnings()), [0; 3]);
+        record_of_a(&mut mirror).set_state(MirrorState::Failed);
+        assert_eq!(counts(&mirror, |it| it.failover_warnings()), [1, 0, 1]);
+        mirror.problems = vec![problem(Kind::Stalled, "b", "")];
+        assert_eq!(counts(&mirror, |it| it.failover_warnings()), [1, 1, 2]);
+        mirror.settings.get_or_insert_default().groups.push(".*".to_owned());
+        assert_eq!(counts(&mirror, |it| it.failover_warnings()), [2, 2, 3]);
     }
 }

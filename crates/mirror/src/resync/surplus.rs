@@ -1,13 +1,49 @@
-//! The topic that keeps a former primary's surplus.
+//! A former primary's surplus, and the topic that keeps it.
 
 use vltava_model::batch::{Batch, BatchError, BatchHeader};
 use vltava_model::key_hash::murmur2;
-use vltava_model::{Offset, TopicId};
+use vltava_model::{Offset, TopicId, schema_registry};
+use vltava_proto::v1::{MirrorTopicChange, MissedOffsets};
 
 use crate::conversion::{fillers, trimmed};
 
 /// With the suffix, this is the longest valid name.
 const PREFIX_CHARS_MAX: usize = 232;
+
+/// The offsets that logs with these `ends` have beyond the ends that a cutover recorded.
+pub fn surplus(ends: &[u64], recorded: &[u64]) -> Vec<MissedOffsets> {
+    stored_surplus(&[], ends, recorded)
+}
+
+/// The part of the [`surplus`] that logs with these `starts` have not deleted.
+pub fn stored_surplus(starts: &[u64], ends: &[u64], recorded: &[u64]) -> Vec<MissedOffsets> {
+    let ranges = (0_u32..).zip(ends).map(|(partition, end)| {
+        let index = partition as usize;
+        // A partition that was added later has no recorded end.
+        let start = recorded.get(index).max(starts.get(index)).copied().unwrap_or(0);
+        MissedOffsets { partition, start, end: *end }
+    });
+    ranges.filter(|range| range.start < range.end).collect()
+}
+
+/// How to keep the registry's records that are in `topic`.
+pub fn schema_advice(topic: &str) -> String {
+    format!(
+        "records that exist only here may use schemas that the primary lacks: to make their ids known there, run \
+         `vltava schemas recover {topic} --primary-server HOST:PORT` in this cluster"
+    )
+}
+
+/// The [`schema_advice`] for a resync that removes records from the registry's topic.
+pub fn removed_schemas_advice(plans: &[MirrorTopicChange]) -> Option<String> {
+    let plan = plans.iter().find(|plan| plan.name == schema_registry::TOPIC)?;
+    if !plan.surplus_topic.is_empty() {
+        return Some(schema_advice(&plan.surplus_topic));
+    }
+    let undeleted = format!("{}-surplus", plan.name);
+    (plan.is_replaced && !plan.ends.is_empty())
+        .then(|| format!("{}, after you have undeleted that topic", schema_advice(&undeleted)))
+}
 
 /// The name depends only on the surplus, so a repeated command continues in the same topic.
 pub fn surplus_topic_name(topic: &str, id: TopicId, cutover_version: u64, ends: &[u64]) -> String {
@@ -74,5 +110,14 @@ mod tests {
             .map(Batch::header)
             .map(|it| (it.base_offset.get()..it.end_offset().get(), it.record_count));
         assert_eq!(Vec::from_iter(shapes), [(11..12, 1), (12..14, 0), (14..16, 2)]);
+    }
+
+    #[test]
+    fn only_the_surplus_that_is_still_stored_is_saved() {
+        let ranges = stored_surplus(&[0, 7, 9, 0], &[9, 9, 9, 2], &[5, 5, 5]);
+        assert_eq!(
+            Vec::from_iter(ranges.iter().map(|it| (it.partition, it.start..it.end))),
+            [(0, 5..9), (1, 7..9), (3, 0..2)]
+        );
     }
 }

@@ -28,14 +28,9 @@ use super::lost_results;
 use crate::backup::import::import_batches;
 use crate::groups::requests;
 use crate::mirror_control::MirrorControl;
-use crate::mirror_control::view::id_bytes;
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 const READ_BYTES: usize = 1 << 20;
-
-pub(super) fn partition_offset(partition: TopicPartition, offset: u64) -> PartitionOffset {
-    PartitionOffset { topic_id: id_bytes(partition.topic), partition: partition.partition.get(), offset }
-}
 
 pub(super) async fn request(
     state: &BrokerState,

@@ -15,9 +15,9 @@ use vltava_proto::v1::{
 };
 
 use super::RETRY_TIMEOUT;
-use super::cut_steps::{self, partition_offset};
+use super::cut_steps;
 use crate::mirror_control::brokers;
-use crate::mirror_control::view::{blocked, id_bytes};
+use crate::mirror_control::view::{blocked, id_bytes, partition_offset};
 
 pub(super) struct SurplusTopic<'a> {
     pub state: &'a BrokerState,

@@ -9,18 +9,18 @@ use vltava_broker_core::requests::{Operation, Resource, authorise, may, target};
 use vltava_broker_core::retry::Retry;
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::{BrokerState as RegistrationState, TopicImage};
-use vltava_mirror::resync::{Obstacle, PartitionSurvey, check_ends, surplus_topic_name};
+use vltava_mirror::resync::{Obstacle, PartitionSurvey, check_ends, surplus, surplus_topic_name};
 use vltava_model::{ErrorCode, Level, NodeId, Offset, PartitionIndex, Refusal, TopicPartition};
 use vltava_proto::v1::cut_step_request::Step;
 use vltava_proto::v1::{GroupRewind, LogCut, MirrorTopicChange, MirroredTopicRecord};
 
 use super::RETRY_TIMEOUT;
-use super::cut_steps::{self, partition_offset};
+use super::cut_steps;
 use super::surplus_topic::SurplusTopic;
 use super::{Candidate, Resync, lost_results};
 use crate::groups::topic::OFFSETS;
 use crate::mirror_control::source::SourceEnds;
-use crate::mirror_control::view::{blocked, surplus};
+use crate::mirror_control::view::{blocked, partition_offset};
 
 /// Partitions that are inspected at once. Each may read a segment.
 const CONCURRENT_SURVEYS: usize = 4;
@@ -83,25 +83,34 @@ impl Resync<'_> {
                 cut_ends[range.partition as usize] = survey.cut_end()?;
             }
         }
-        let surplus_topic = surplus_topic_name(&topic.name, topic.id, cutover.version, &plan.ends);
+        Ok(MirrorTopicChange { is_replaced: false, cut_ends, ..plan.clone() })
+    }
+
+    /// Fails unless the caller may create that topic and read the original.
+    pub(super) fn name_surplus_topic(
+        &self,
+        topic: &TopicImage,
+        cutover: &MirroredTopicRecord,
+        ends: &[u64],
+    ) -> Result<String, Refusal> {
+        let surplus_topic = surplus_topic_name(&topic.name, topic.id, cutover.version, ends);
         // The new topic has other ACLs than the one whose records it gets.
         authorise(self.caller, Operation::Read, &Resource::Topic(&topic.name))?;
         if !may(self.caller, Operation::Create, &Resource::Cluster) {
             authorise(self.caller, Operation::Create, &Resource::Topic(&surplus_topic))?;
         }
-        Ok(MirrorTopicChange { is_replaced: false, cut_ends, surplus_topic, ..plan.clone() })
+        Ok(surplus_topic)
     }
 
     /// Drops the topics whose surplus could not be saved.
     pub(super) async fn save_surpluses(&mut self, candidates: &[Candidate]) {
         let by_name: BTreeMap<_, _> = candidates.iter().map(|it| (&it.name, it)).collect();
         for plan in std::mem::take(&mut self.change.topics) {
-            if let Some(Candidate { local: Some(original), cutover: Some(cutover), .. }) =
-                by_name.get(&plan.name)
-                && !plan.cut_ends.is_empty()
+            if let Some(Candidate { local: Some(original), saved, .. }) = by_name.get(&plan.name)
+                && !plan.surplus_topic.is_empty()
             {
                 let name = &plan.surplus_topic;
-                let ranges = surplus(&plan.ends, &cutover.ends);
+                let ranges = saved.clone();
                 let topic = SurplusTopic { state: &self.control.state, name, original, ranges };
                 let replicas = match topic.save(self.caller, &self.request.name).await {
                     Ok(saved) => saved.replication_factor(),

@@ -2,6 +2,7 @@
 //!
 //! A deletion waits for a round of all groups that began after it. Otherwise a group's copied offset could be out of
 //! range after a failover, and the group would continue at the log end. It then waits for the topics with its results.
+//! A log start that has moved because the source lost records is not followed: the topic fails instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,13 +13,14 @@ use tokio::time::Instant;
 use vltava_kafka_client::TopicPartition as SourcePartition;
 use vltava_mirror::deferred::Deferred;
 use vltava_mirror::log_start_holds::ResultTopics;
-use vltava_model::{Backoff, Refusal, TopicId};
+use vltava_model::{Backoff, MirrorState, Refusal, TopicId};
+use vltava_proto::v1::{self, MirrorTransition};
 
 use super::{Round, RoundKind};
 use crate::mirror::LogStartMove;
 use crate::mirror_control::memory::LogStartHold;
 use crate::mirror_control::view::MirrorView;
-use crate::mirror_control::{MirrorControl, brokers};
+use crate::mirror_control::{MirrorControl, brokers, source, transitions};
 
 const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
@@ -65,13 +67,14 @@ async fn follow(
     let state = &control.state;
     let view = MirrorView::find(state, name)?;
     let round = Round::new(control, &view, RoundKind::Periodic)?;
+    let failed = fail_last_copies(&round, moves).await?;
     let groups = match view.mirror.groups.is_empty() {
         true => BTreeMap::new(),
         false => brokers::sync_states(state, name).await?.groups,
     };
     let result_topics = ResultTopics::new(groups.values());
     let mut results = BTreeMap::new();
-    for topic in moves.keys().filter_map(|id| view.image.topic(*id)) {
+    for topic in moves.keys().filter(|id| !failed.contains(id)).filter_map(|id| view.image.topic(*id)) {
         let config = state.topic_config(topic.id);
         results
             .insert(topic.id, result_topics.of(&topic.name, config.delivery.as_ref().map(|it| &*it.target)));
@@ -96,4 +99,27 @@ async fn follow(
         causes.extend(outcome.err().map(|refusal| (step.handle.partition().topic, refusal.message)));
     }
     Ok(causes)
+}
+
+/// Returns the topics that hold records which the source has lost. The source records a loss before its log start
+/// moves, so a response that is newer than the moves shows it.
+async fn fail_last_copies(round: &Round<'_>, moves: &Moves) -> Result<BTreeSet<TopicId>, Refusal> {
+    let losses = source::losses(&round.source).await?;
+    let mut failed = BTreeSet::new();
+    let mut failures = Vec::new();
+    for topic in round.view.topics.values() {
+        let checked = moves.get(&topic.image.id).into_iter().flatten().try_for_each(|step| {
+            let partition = step.handle.partition().partition.get();
+            losses.check(topic.record.source_topic_id, partition, step.handle.shared().log_start().get())
+        });
+        let Err(reason) = checked else { continue };
+        failed.insert(topic.image.id);
+        if topic.record.state == MirrorState::Following {
+            tracing::error!(mirror = round.view.name(), topic = topic.name(), %reason, "a mirrored topic has failed");
+            let failure = transitions::transition(topic, v1::MirrorState::Failed);
+            failures.push(MirrorTransition { reason: reason.to_string(), ..failure });
+        }
+    }
+    transitions::apply(&round.control.state, round.view.name(), failures).await?;
+    Ok(failed)
 }
