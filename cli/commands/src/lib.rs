@@ -44,6 +44,7 @@ pub mod node_args;
 pub mod node_config;
 pub mod output;
 mod perf;
+mod primary_args;
 mod probe;
 mod produce;
 mod producers;

@@ -10,6 +10,7 @@
 //! | `lock` | keeps `prune` from deleting what `create` relies on |
 //! | `positions` | compares the positions of groups from different times |
 //! | `schemas` | exports and merges the built-in schema registry |
+//! | [`surplus_schemas`] | reads the schemas that only a former primary has |
 //! | `job` | retries, the rate limit and progress of one command |
 
 pub mod backup;
@@ -21,6 +22,7 @@ mod positions;
 pub mod prune;
 pub mod restore;
 mod schemas;
+pub mod surplus_schemas;
 #[cfg(test)]
 mod tests;
 pub mod verify;

@@ -54,6 +54,21 @@ pub fn add_deleted(newer: &mut Vec<SchemaRecord>, older: &[SchemaRecord]) {
     newer.splice(..0, deleted);
 }
 
+/// Makes a snapshot's ids resolve and nothing else: its versions are soft-deleted, and it has no configs or modes. The
+/// records must come from an export, in whose values only the flag itself can have this form.
+pub fn as_side_copy(records: &[SchemaRecord]) -> Vec<SchemaRecord> {
+    let is_setting = |record: &&SchemaRecord| {
+        record.key.starts_with(br#"{"keytype":"CONFIG""#) || record.key.starts_with(br#"{"keytype":"MODE""#)
+    };
+    let soft_deleted = records.iter().filter(|record| !is_setting(record)).map(|record| SchemaRecord {
+        key: record.key.clone(),
+        value: String::from_utf8_lossy(&record.value)
+            .replace(r#","deleted":false"#, r#","deleted":true"#)
+            .into(),
+    });
+    soft_deleted.collect()
+}
+
 pub fn count_versions(records: &[SchemaRecord]) -> u64 {
     records.iter().filter(|record| is_version(record)).count() as u64
 }

@@ -18,4 +18,12 @@ impl Image {
         }
         self.own_config(topic, SCHEMA_REGISTRY_OWNER.name()).filter(|owner| !owner.is_empty())
     }
+
+    /// Whether the topic holds the built-in registry's schemas. A mirrored one has no owner until its first write here.
+    pub fn is_schema_registry_topic(&self, topic: &TopicImage) -> bool {
+        self.schema_registry_owner(topic).is_some()
+            || (&*topic.name == TOPIC
+                && self.has_schema_registry()
+                && self.mirrors().topic(topic.id).is_some())
+    }
 }

@@ -38,7 +38,7 @@ pub use state::{Counts, Dependency, Registry, Version, VersionSelector, Visibili
 pub use store::{Plan, Planner, Store, StorePolicy};
 pub use subject::{DEFAULT_CONTEXT, Subject};
 
-/// How many ids are skipped after a restore or a failover, because the source may have assigned them.
+/// The fewest ids that are skipped after a restore or a failover, because the source may have assigned them.
 pub const ID_SKIP: u32 = 100_000;
 
 /// The limit for a record's key and value together, which fits the default `max.message.bytes`.

@@ -246,6 +246,14 @@ struct ScopedValue<T> {
 }
 
 impl Record {
+    /// Whether both are about versions of one subject.
+    pub fn is_of_same_subject(&self, other: &Self) -> bool {
+        matches!(
+            [self, other].map(|record| Key::decode(&record.key)),
+            [Ok(Some(Key::Schema { subject: first, .. })), Ok(Some(Key::Schema { subject: second, .. }))] if first == second
+        )
+    }
+
     fn new(key: &Key, value: &impl Serialize) -> Self {
         Self { key: key.encode(), value: Some(to_json(value)) }
     }

@@ -36,7 +36,7 @@ pub async fn export(
         catalog = cluster_settings(&image, caller, request.with_passwords)?;
         for topic in image.stored_topics().filter(|topic| !topic.is_internal) {
             // Schemas are exported separately, so that a restore can merge them.
-            if image.schema_registry_owner(topic).is_some() {
+            if image.is_schema_registry_topic(topic) {
                 continue;
             }
             match topic.is_deleted() || is_restoring(topic) {

@@ -20,6 +20,7 @@ use super::topic_sync::TopicSync;
 use super::transitions::{self, audit, blocked_change, topic_change, transition};
 use super::view::{LocalTopic, MirrorView, blocked, images, names};
 use super::{MirrorControl, log_starts};
+use crate::schema_registry::id_reservation;
 
 /// The high watermarks that the caller has seen unchanged, by topic.
 type QuietEnds = BTreeMap<String, Vec<u64>>;
@@ -325,6 +326,9 @@ pub async fn fail_over(
         }
     }
     if !request.dry_run {
+        if topics.iter().any(|topic| !topic.record.is_demoted) {
+            id_reservation::skip_unmirrored(state).await?;
+        }
         transitions::apply(state, view.name(), openings).await?;
     }
     audit(caller, "fail_over_mirror", &request, &change);

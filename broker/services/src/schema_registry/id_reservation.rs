@@ -6,8 +6,9 @@ use vltava_broker_core::requests::{Caller, admin};
 use vltava_broker_core::state::BrokerState;
 use vltava_model::Refusal;
 use vltava_model::configs::table::SCHEMA_REGISTRY_RESERVED_IDS;
+use vltava_model::schema_registry::TOPIC;
 use vltava_proto::v1::{AlterConfigsRequest, ConfigResource, ConfigTarget};
-use vltava_registry::{NUMBER_MAX, Registry};
+use vltava_registry::{ID_SKIP, NUMBER_MAX, Registry};
 
 /// One in this many registrations waits for the controller.
 const BLOCK: u32 = 1_000;
@@ -19,6 +20,19 @@ pub fn current(state: &BrokerState) -> u32 {
 /// Makes the reservation cover the next id of every context.
 pub async fn extend(state: &BrokerState, registry: &Registry) -> Result<(), Refusal> {
     let needed = (registry.highest_id_of_any_context() / BLOCK + 1).saturating_mul(BLOCK).min(NUMBER_MAX);
+    raise(state, needed).await
+}
+
+/// Precedes a failover. The source may have assigned ids although no copy of `_schemas` has arrived, and a registry that
+/// begins here continues above the reservation. A copy of that topic skips ids by itself.
+pub async fn skip_unmirrored(state: &BrokerState) -> Result<(), Refusal> {
+    if state.image().topic_named(TOPIC).is_some() || current(state) >= ID_SKIP {
+        return Ok(());
+    }
+    raise(state, Registry::default().choose_skip(rand::random())).await
+}
+
+async fn raise(state: &BrokerState, needed: u32) -> Result<(), Refusal> {
     if needed <= current(state) {
         return Ok(());
     }

@@ -13,7 +13,7 @@
 //! | [`status`] | metrics, and the warning for `cluster health` |
 
 mod external;
-mod id_reservation;
+pub(crate) mod id_reservation;
 mod reader;
 pub mod snapshots;
 pub mod status;

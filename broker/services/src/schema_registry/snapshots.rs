@@ -18,7 +18,7 @@ use super::{SchemaRegistry, topic};
 const LOAD_TIMEOUT: Duration = Duration::from_secs(20);
 const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
 
-/// Empty unless a built-in registry owns the topic: another registry's topic is backed up like any other.
+/// Empty unless the built-in registry uses the topic: another registry's topic is backed up like any other.
 pub async fn export(state: &Arc<BrokerState>, caller: &Caller) -> Result<Vec<SchemaRecord>, Refusal> {
     if state.image().level() < Level::SCHEMA_REGISTRY {
         return Ok(Vec::new());
@@ -30,7 +30,7 @@ pub async fn export(state: &Arc<BrokerState>, caller: &Caller) -> Result<Vec<Sch
         schema_log::check_not_deleted(&image)
             .map_err(|refusal| Refusal { code: ErrorCode::PolicyViolation, ..refusal })?;
     }
-    if image.topic_named(TOPIC).and_then(|topic| image.schema_registry_owner(topic)).is_none() {
+    if !image.topic_named(TOPIC).is_some_and(|topic| image.is_schema_registry_topic(topic)) {
         return Ok(Vec::new());
     }
     authorise(caller, Operation::Read, &Resource::Topic(TOPIC))?;

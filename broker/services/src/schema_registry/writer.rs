@@ -15,16 +15,19 @@ use vltava_broker_core::state::schema_cache::SchemaSnapshot;
 use vltava_model::batch::{BatchBuilder, Compression};
 use vltava_model::schema_registry::TOPIC;
 use vltava_model::{ErrorCode, Offset, Refusal};
-use vltava_registry::{Error, ID_SKIP, Plan, Record, Registry};
+use vltava_registry::{Error, Plan, Record, Registry};
 
 use super::external::ExternalRegistry;
 use super::topic::{self, Takeover};
 use super::{SchemaRegistry, id_reservation};
 use crate::coordinators::log::StateLog;
+use crate::coordinators::topic::MESSAGE_MAX;
 
 /// The limit for replicating one batch, and for applying the log.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 const BATCH_BYTES: usize = 1 << 20;
+/// A batch grows up to this size so that it does not end within the versions of one subject.
+const SUBJECT_BATCH_BYTES: usize = MESSAGE_MAX - 2 * BATCH_BYTES;
 
 pub enum Change {
     /// A call of the REST API.
@@ -113,9 +116,10 @@ impl<'a> Writer<'a> {
         }
         if takeover.is_incomplete_copy {
             // The skip comes first: after a crash it is repeated rather than omitted.
-            let records = log.snapshot.registry.skip_ids(ID_SKIP);
+            let skip = log.snapshot.registry.choose_skip(rand::random());
+            let records = log.snapshot.registry.skip_ids(skip);
             log.append(&records).await?;
-            tracing::info!("skipped {ID_SKIP} schema ids, which the original of {TOPIC} may have assigned");
+            tracing::info!("skipped {skip} schema ids, which the original of {TOPIC} may have assigned");
         }
         let reserved = id_reservation::current(state);
         if let Some(record) = log.snapshot.registry.skip_ids_through(reserved) {
@@ -130,7 +134,8 @@ impl<'a> Writer<'a> {
 
 /// The records that add a backup to the registry.
 pub async fn merge(current: Arc<Registry>, backup: Arc<Registry>) -> Result<Vec<Record>, Error> {
-    let merged = vltava_threads::offload(move || current.merge(&backup, ID_SKIP));
+    let skip = backup.choose_skip(rand::random());
+    let merged = vltava_threads::offload(move || current.merge(&backup, skip));
     vltava_threads::joined(merged).await
 }
 
@@ -165,12 +170,17 @@ impl LeaderLog {
         while !remaining.is_empty() {
             let expected = end;
             let mut batch = BatchBuilder::new(Compression::None);
-            while batch.encoded_len_estimate() < BATCH_BYTES
+            while batch.encoded_len_estimate() < SUBJECT_BATCH_BYTES
                 && let Some((record, rest)) = remaining.split_first()
             {
                 batch.append(state.clock.now_ms(), Some(&record.key), record.value.as_deref(), &[])?;
                 end = Offset::new(end.get() + 1);
                 remaining = rest;
+                if batch.encoded_len_estimate() >= BATCH_BYTES
+                    && !rest.first().is_some_and(|next| next.is_of_same_subject(record))
+                {
+                    break;
+                }
             }
             if self.log.handle.shared().log_end() != expected {
                 return Err(concurrent_write());

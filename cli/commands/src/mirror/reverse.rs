@@ -4,10 +4,9 @@
 //! point do both clusters accept writes to a topic. A failure before the standby's promotion reopens the primary.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{ArgGroup, Args};
+use clap::Args;
 use vltava_mirror::configs::copied_configs;
 use vltava_mirror::cutover::abort_plan::AbortPlan;
 use vltava_mirror::cutover::catch_up::Backlog;
@@ -28,16 +27,16 @@ use super::undo::Undo;
 use super::waiting::Waiting;
 use super::{Refresh, Session, checks};
 use crate::context::Context;
-use crate::contexts;
 use crate::exit::{CliError, CliResult};
-use crate::global_flags::{seconds, server_address};
+use crate::global_flags::seconds;
+use crate::primary_args::{PrimaryArgs, at_primary};
 use crate::signals::{EndSignal, Signals};
 
 /// Bounds the size of a response with configs.
 const TOPICS_PER_REQUEST: usize = 100;
 
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("primary").required(true)), after_help = "\
+#[command(after_help = "\
 Examples:
   vltava --context west mirror reverse east --primary-context east --as west --dry-run
   vltava mirror reverse east --primary-server east1:7092 --as west
@@ -49,15 +48,8 @@ or Ctrl-C, it reopens the primary. If the command was killed, repeat it, with --
 pub struct ReverseArgs {
     #[command(flatten)]
     cutover: PlannedCutoverArgs,
-    /// The primary, by its name in `vltava context list`
-    #[arg(long, value_name = "NAME", group = "primary")]
-    primary_context: Option<String>,
-    /// The primary's gRPC addresses, comma-separated
-    #[arg(long, value_name = "HOST:PORT", group = "primary", value_delimiter = ',', value_parser = server_address)]
-    primary_server: Vec<String>,
-    /// Properties file with TLS and authentication settings for the primary
-    #[arg(long, value_name = "FILE")]
-    primary_command_config: Option<PathBuf>,
+    #[command(flatten)]
+    primary: PrimaryArgs,
     /// The mirror by which the primary then follows this cluster [default: the same name]
     #[arg(long = "as", value_name = "NAME")]
     return_mirror: Option<String>,
@@ -70,21 +62,6 @@ pub struct ReverseArgs {
 }
 
 impl ReverseArgs {
-    /// The standby's login is never sent to the primary.
-    fn primary_context(&self, standby: &Context) -> CliResult<Context> {
-        let mut context = standby.clone();
-        context.name = self.primary_context.clone();
-        context.servers = self.primary_server.clone();
-        context.command_config = self.primary_command_config.clone();
-        if let Some(name) = &self.primary_context {
-            let connection = contexts::connection_named(&standby.home, name)?;
-            context.servers = connection.servers;
-            context.command_config = context.command_config.or(connection.command_config);
-        }
-        context.load_security()?;
-        Ok(context)
-    }
-
     fn return_name(&self) -> &String {
         self.return_mirror.as_ref().unwrap_or(&self.cutover.selection.name)
     }
@@ -104,10 +81,6 @@ struct Plan {
     /// Those that no earlier command has promoted.
     pending: BTreeSet<String>,
     warnings: Vec<String>,
-}
-
-fn at_primary(error: impl Into<CliError>) -> CliError {
-    error.into().context("at the primary")
 }
 
 async fn cluster_id(session: &Session) -> CliResult<ClusterId> {
@@ -170,7 +143,7 @@ impl<'a> Reversal<'a> {
     async fn open(args: &'a ReverseArgs, context: &Context, signals: Signals) -> CliResult<Self> {
         let selection = &args.cutover.selection;
         let standby = Session::open(context).await?;
-        let primary = Session::open(&args.primary_context(context)?).await.map_err(at_primary)?;
+        let primary = Session::open(&args.primary.context(context)?).await.map_err(at_primary)?;
         let standby_id = cluster_id(&standby).await?;
         let primary_id = cluster_id(&primary).await.map_err(at_primary)?;
         if standby

@@ -6,6 +6,7 @@ mod delete;
 mod diff;
 mod import;
 mod list;
+mod recover;
 mod register;
 mod schema_file;
 mod show;
@@ -13,7 +14,7 @@ mod show;
 use clap::{Args, Subcommand};
 
 use crate::context::Context;
-use crate::exit::CliResult;
+use crate::exit::{CliError, CliResult};
 use crate::schema_registry::{self, RegistryUrls};
 use crate::signals::exit_on_signal;
 
@@ -43,6 +44,8 @@ enum SchemasCommand {
     Subjects(SubjectCommand),
     /// Copy another registry into the cluster, keeping its ids and versions
     Import(import::ImportArgs),
+    /// After a failover, add the schemas that only this former primary has to the new primary
+    Recover(recover::RecoverArgs),
 }
 
 #[derive(Subcommand, Debug)]
@@ -68,6 +71,10 @@ pub async fn run(args: SchemasArgs, context: &Context) -> CliResult {
     let urls = args.schema_registry.as_ref();
     match args.command {
         SchemasCommand::Import(args) => import::run(args, urls, context).await,
+        SchemasCommand::Recover(_) if urls.is_some() => Err(CliError::usage(
+            "this command writes to the primary's built-in registry: remove --schema-registry",
+        )),
+        SchemasCommand::Recover(args) => exit_on_signal(recover::run(args, context)).await,
         SchemasCommand::Subjects(command) => exit_on_signal(dispatch(command, urls, context)).await,
     }
 }

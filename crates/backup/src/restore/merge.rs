@@ -24,8 +24,8 @@ pub(super) fn merge(backup: &mut Backup, tier: &Backup, options: &RestoreOptions
         by_age.reverse();
     }
     let [newer, older] = by_age;
-    catalog.schemas.clone_from(newer);
-    schemas::add_deleted(&mut catalog.schemas, older);
+    catalog.schemas.clone_from(if newer.is_empty() { older } else { newer });
+    schemas::add_deleted(&mut catalog.schemas, &schemas::as_side_copy(older));
     if catalog.credentials.is_empty() {
         catalog.credentials =
             saved.credentials.iter().filter(|it| catalog.users.contains(&it.name)).cloned().collect();

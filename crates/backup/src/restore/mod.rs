@@ -178,9 +178,6 @@ pub async fn restore(
         settings: missing.report(),
         notes,
     };
-    if report.schema_versions > 0 && backup.summary.cluster_id != own {
-        report.notes.push("create a new backup after the restore: another restore of this one would assign the same new schema ids again".to_owned());
-    }
     let mut targets = Box::pin(targets::open(job, admin, &source, &planned, options, &mut report)).await?;
     let mut cuts = Vec::new();
     if let Some(until_ms) = options.until_ms {

@@ -14,6 +14,9 @@ use crate::error::some_of;
 use crate::verify::READER_BYTES;
 use crate::{BackupError, Job, schemas};
 
+const IMPORT_ADVICE: &str = "unless the cluster has them, import them before any schema is registered, or their ids are \
+                             assigned again and restored records are decoded wrongly";
+
 pub(super) struct Source {
     /// With `tier`, its catalog combines both.
     pub backup: Backup,
@@ -91,7 +94,7 @@ impl Source {
         check_topics(job, &backup, options, &listed).await?;
         if !options.skipped.contains(&Part::Schemas) {
             Box::pin(replace_missing_schemas(job, &mut backup, &listed, notes)).await;
-            notes.extend(add_subjects_of_copy(&mut backup, options));
+            notes.extend(add_subjects_of_copy(&mut backup, options, existing));
         }
         Ok(Self { backup, reader, tier, earlier, history, consistent_groups, saved_topics })
     }
@@ -128,6 +131,9 @@ async fn replace_missing_schemas(
     notes: &mut Vec<String>,
 ) {
     let has_gap = backup.summary.omissions.gaps.iter().any(|gap| gap.starts_with(schemas::GAP));
+    if backup.summary.omissions.without_schemas && backup.catalog.schemas.is_empty() {
+        notes.push(format!("the backup was created with --without-schemas: {IMPORT_ADVICE}"));
+    }
     if !has_gap || !backup.catalog.schemas.is_empty() {
         return;
     }
@@ -143,18 +149,21 @@ async fn replace_missing_schemas(
             Err(error) => notes.push(format!("backup {id} could not be searched for schemas: {error}")),
         }
     }
-    notes.push(
-        "no backup of these topics has schemas: unless the cluster has them, import them before any schema is \
-         registered, or their ids are assigned again and restored records are decoded wrongly"
-            .to_owned(),
-    );
+    notes.push(format!("no backup of these topics has schemas: {IMPORT_ADVICE}"));
 }
 
-/// Returns a note if the copy needs subjects of its own.
-fn add_subjects_of_copy(backup: &mut Backup, options: &RestoreOptions) -> Option<String> {
+/// Returns a note if the copy needs subjects of its own. Next to its original, it makes no other subject live.
+fn add_subjects_of_copy(
+    backup: &mut Backup,
+    options: &RestoreOptions,
+    existing: &[TopicDescription],
+) -> Option<String> {
     let copy = options.new_name.as_deref()?;
     let original = backup.topic(options.topics.first()?)?;
     let versions = schemas::versions_for_copy(&backup.catalog.schemas, &original.name, copy);
+    if existing.iter().any(|topic| topic.name == original.name) {
+        backup.catalog.schemas = schemas::as_side_copy(&backup.catalog.schemas);
+    }
     if versions.is_empty() {
         return None;
     }

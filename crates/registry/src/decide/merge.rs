@@ -4,9 +4,20 @@ use std::collections::BTreeSet;
 
 use crate::record::Key;
 use crate::subject::GLOBAL_CONTEXT;
-use crate::{DEFAULT_CONTEXT, Error, NUMBER_MAX, Record, Registry, Subject, Version};
+use crate::{DEFAULT_CONTEXT, Error, ID_SKIP, NUMBER_MAX, Record, Registry, Subject, Version};
+
+/// The random part of a skip is below this.
+const SKIP_SPREAD_MAX: u32 = 10_000_000;
+/// It is also below this fraction of the unused ids, so that they last for more than a thousand skips.
+const SKIP_SPREAD_DIVISOR: u32 = 128;
 
 impl Registry {
+    /// How many ids a copy of this registry skips. With a fixed number, two copies would continue at the same id.
+    pub fn choose_skip(&self, random: u32) -> u32 {
+        let unused = NUMBER_MAX.saturating_sub(self.highest_id_of_any_context());
+        ID_SKIP + random % (unused / SKIP_SPREAD_DIVISOR).clamp(1, SKIP_SPREAD_MAX)
+    }
+
     /// Records that rebuild this registry, with its highest ids, when they are applied to an empty one.
     pub fn export(&self) -> Vec<Record> {
         Self::default().missing_records(self, 0)
@@ -23,7 +34,11 @@ impl Registry {
     }
 
     /// Adds the versions that `backup` has and this registry lacks, and reserves `skip` ids after the backup's
-    /// highest. Configs and modes are added only where this registry has no schemas. Merging again changes nothing.
+    /// highest unless this registry already continues it. Configs, modes and live versions are added only where this
+    /// registry has no schemas. Merging again changes nothing.
+    ///
+    /// The caller writes each subject's versions atomically ([`Record::is_of_same_subject`]). After an interruption, the
+    /// rest would otherwise be added to a subject that seems to be in use.
     ///
     /// # Errors
     /// If an id or a referenced version stands for different schemas in the two registries, or if a version
@@ -37,7 +52,15 @@ impl Registry {
                 conflicts.count() + 1
             )));
         }
+        let skip = if self.continues(backup) { 0 } else { skip };
         Ok(self.complete(self.missing_records(backup, skip)))
+    }
+
+    /// Whether this is the backup's own registry, or a copy that has its own range of ids already.
+    fn continues(&self, backup: &Self) -> bool {
+        let mut versions = backup.subjects.values().flat_map(|versions| versions.iter());
+        self.raise_highest_ids(backup, 0).is_empty()
+            && versions.any(|version| self.schema(version.subject.context(), version.id).is_some())
     }
 
     fn conflict(&self, backup: &Self, version: &Version) -> Option<String> {
@@ -69,28 +92,29 @@ impl Registry {
         }
     }
 
-    /// A version whose number has been reused is added as a soft-deleted one with a new number. Its id then
-    /// resolves, and the subject's latest version stays the same.
+    /// A subject that exists here gets only soft-deleted versions, with new numbers where theirs have been reused. Their
+    /// ids then resolve, but they neither become the latest version nor count in compatibility checks.
     fn missing_versions(&self, source: &Self) -> Vec<Version> {
-        let mut missing = Vec::new();
+        let mut subjects = Vec::new();
         for (subject, versions) in &source.subjects {
             let mut free_number = self.next_version(subject).max(source.next_version(subject));
-            for mut version in versions.iter().filter(|version| self.lacks(version)).cloned() {
+            let mut missing = Vec::from_iter(versions.iter().filter(|version| self.lacks(version)).cloned());
+            for version in &mut missing {
+                version.is_deleted |= !self.all_versions(subject).is_empty();
                 if self.has_key(&version.key()) {
                     version.number = free_number;
-                    version.is_deleted = true;
                     free_number = free_number.saturating_add(1);
                 }
                 // An id has one text, even if the source has formatted it differently.
                 if let Some(own) = self.schema(subject.context(), version.id) {
                     version.schema = own.clone();
                 }
-                missing.push(version);
             }
+            subjects.push(missing);
         }
-        // A schema normally has a higher id than those that it refers to.
-        missing.sort_by_key(|version| version.id);
-        missing
+        // A subject normally begins with a higher id than those that it refers to.
+        subjects.sort_by_key(|versions| versions.first().map(|version| version.id));
+        subjects.into_iter().flatten().collect()
     }
 
     fn raise_highest_ids(&self, source: &Self, skip: u32) -> Vec<Record> {

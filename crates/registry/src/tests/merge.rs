@@ -93,3 +93,46 @@ fn ids_do_not_wrap_around() {
     assert_eq!(log.registry.highest_id(".test"), NUMBER_MAX);
     assert_eq!(log.register("new", "x").unwrap_err().code, ErrorCode::NOT_PERMITTED);
 }
+
+#[test]
+fn a_restore_into_the_original_changes_neither_its_live_versions_nor_its_next_id() {
+    let mut log = Log::default();
+    log.register("other", "x").unwrap();
+    for text in ["first", "bad", "worse"] {
+        log.register("s", text).unwrap();
+    }
+    let backup = log.registry.clone();
+    log.purge("s");
+    log.register("s", "corrected").unwrap();
+    log.append(log.registry.merge(&backup, 100).unwrap());
+    assert_eq!(log.numbers("s", Visibility::Live), [1]);
+    assert!((2..=5).all(|id| log.registry.has_id("s", id)));
+    assert_eq!(log.register("s", "next").unwrap().id, 6);
+}
+
+#[test]
+fn a_restore_that_is_interrupted_between_subjects_ends_with_all_versions_live() {
+    let mut source = Log::default();
+    for (index, subject) in ["a", "b", "a", "b"].into_iter().enumerate() {
+        source.register(subject, &index.to_string()).unwrap();
+    }
+    let records = Registry::default().merge(&source.registry, 100).unwrap();
+    let mut written = Vec::new();
+    for batch in records.chunk_by(Record::is_of_same_subject) {
+        written.extend_from_slice(batch);
+        let mut target = Log::of(written.clone());
+        target.append(target.registry.merge(&source.registry, 100).unwrap());
+        assert_eq!(["a", "b"].map(|subject| target.numbers(subject, Visibility::Live)), [[1, 2], [1, 2]]);
+    }
+}
+
+#[test]
+fn skips_differ_and_leave_ids_after_a_thousand_failovers() {
+    let mut log = Log::default();
+    assert_eq!([0, 7].map(|random| log.registry.choose_skip(random)), [crate::ID_SKIP, crate::ID_SKIP + 7]);
+    for round in 0..1_000_u32 {
+        let skip = log.registry.choose_skip(round.wrapping_mul(0x9e37_79b9));
+        log.append(log.registry.skip_ids(skip));
+    }
+    assert!(log.register("new", "x").is_ok());
+}
