@@ -42,6 +42,12 @@ pub struct Omissions {
     pub missing_topics: Vec<String>,
     /// Describes everything that could not be copied. A backup with gaps is partial.
     pub gaps: Vec<String>,
+    /// Whether the user left out the schema registry.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub without_schemas: bool,
+    /// Whether it has users, but not their password hashes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub without_passwords: bool,
 }
 
 #[derive(Serialize, Deserialize)]

@@ -12,6 +12,7 @@
 //! backups/catalogs/NUMBER.catalog                 one backup
 //! backups/topics/TOPIC/PARTITION/…                manifests and data as above, shared by backups
 //! backups/locks/…                                 who creates or prunes backups now
+//! CLUSTER/reserve, backups/reserve                in a directory: space for the writes that precede deletions
 //! ```
 
 use std::sync::Arc;
@@ -49,6 +50,33 @@ pub fn topics(cluster: ClusterId) -> String {
 
 pub fn topic(cluster: ClusterId, topic: TopicId) -> String {
     format!("{}/{topic}", topics(cluster))
+}
+
+/// What the write of an object means for a store that is full.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SpaceUse {
+    Adds,
+    /// A deletion may depend on it.
+    Frees,
+    Neutral,
+}
+
+pub(crate) fn space_use(object: &str) -> SpaceUse {
+    if object.ends_with(".segment") || object.ends_with(".catalog") {
+        SpaceUse::Adds
+    } else if ["/manifests/", "/deleted/", "/locks/prune-", "/catalogs/pruned-"]
+        .iter()
+        .any(|it| object.contains(it))
+    {
+        SpaceUse::Frees
+    } else {
+        SpaceUse::Neutral
+    }
+}
+
+/// Clusters and backups each have their own reserve, because different users may write them.
+pub(crate) fn reserve(object: &str) -> String {
+    format!("{}/reserve", object.split('/').next().unwrap_or_default())
 }
 
 /// The folder with all objects of one log.

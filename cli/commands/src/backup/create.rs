@@ -24,7 +24,8 @@ Examples:
 
 A backup contains topics with their configs, committed records and group offsets, and all schemas. A backup of the whole cluster also \
 contains cluster configs, ACLs and quotas. To include every record committed before the offsets were read, the command \
-waits for open transactions until --timeout expires (two minutes by default). If it is interrupted or fails, run it \
+waits for open transactions until --timeout expires (two minutes by default). On a standby, it also waits for \
+the records that the source has. If it is interrupted or fails, run it \
 again to resume.")]
 pub struct CreateArgs {
     /// The store: s3://BUCKET/PREFIX, gs://…, az://…, or a directory
@@ -39,7 +40,7 @@ pub struct CreateArgs {
     #[arg(long = "exclude-topic", value_name = "NAME", value_delimiter = ',', conflicts_with = "topics", value_parser = NonEmptyStringValueParser::new())]
     excluded_topics: Vec<String>,
 
-    /// Save a partial backup if topics are unavailable or transactions stay open until --timeout
+    /// Save a partial backup if topics are unavailable, transactions stay open or a mirror stays behind until --timeout
     #[arg(long)]
     allow_partial: bool,
 

@@ -85,6 +85,9 @@ fn text(backups: &[BackupView]) -> String {
             [name] => of += &format!(" except {name}"),
             names => of += &format!(" except {} topics", names.len()),
         }
+        if backup.omissions.without_schemas {
+            of += " without schemas";
+        }
         if !backup.omissions.gaps.is_empty() {
             of += " (partial)";
         }

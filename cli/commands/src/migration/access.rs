@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use vltava_client::Admin;
+use vltava_client::{Admin, ClientError};
 use vltava_kafka::messages::describe_acls_request::DescribeAclsRequest;
 use vltava_kafka::messages::describe_client_quotas_request::DescribeClientQuotasRequest;
 use vltava_kafka::messages::describe_client_quotas_response::EntityData;
@@ -108,13 +108,15 @@ pub async fn users(cluster: &Cluster) -> Result<Option<BTreeSet<String>>, Error>
 }
 
 /// The password hashes of a Vltava source.
-pub async fn credentials(cluster: &Cluster) -> CliResult<Vec<ScramRecord>> {
-    let subject = Subject::Catalog(ExportCatalogRequest { topics: Vec::new(), with_passwords: true });
-    let response = if_supported(export(cluster, None, subject).await)?.ok_or_else(|| {
-        CliError::usage("only Vltava 0.4 or later exports passwords: omit --with-passwords, and run `vltava users create`")
-    })?;
-    Ok(response
-        .catalog
-        .ok_or_else(|| CliError::failed("the source sent a malformed export of its users"))?
-        .credentials)
+pub async fn credentials(cluster: &Cluster) -> Result<Option<Vec<ScramRecord>>, Error> {
+    let response = if_supported(export(cluster, None, Subject::Catalog(passwords_request())).await)?;
+    Ok(response.and_then(|response| response.catalog).map(|catalog| catalog.credentials))
+}
+
+pub async fn local_credentials(admin: &Admin) -> Result<Vec<ScramRecord>, ClientError> {
+    Ok(admin.export_catalog(passwords_request()).await?.catalog.unwrap_or_default().credentials)
+}
+
+fn passwords_request() -> ExportCatalogRequest {
+    ExportCatalogRequest { topics: Vec::new(), with_passwords: true }
 }

@@ -9,6 +9,7 @@ use vltava_client::Admin;
 use vltava_kafka_client::Cluster;
 use vltava_metadata::access::quota_from_proto;
 use vltava_migration::access::{AccessPlan, Quotas, Step};
+use vltava_migration::is_denial;
 use vltava_model::access::ResourceType;
 use vltava_proto::v1::{self, AclFilter, AlterUsersRequest, ErrorDetail};
 
@@ -70,6 +71,7 @@ struct Report<'a> {
     surplus_acls: Vec<acls::Entry>,
     surplus_quotas: Vec<quotas::Quota>,
     surplus_users: &'a [String],
+    different_passwords: &'a [String],
     unsupported: &'a [String],
     notes: &'a [&'static str],
 }
@@ -140,10 +142,21 @@ async fn plan_users(
     admin: &Admin,
     args: &SyncAccessArgs,
 ) -> CliResult {
-    let local = admin.describe_users(Vec::new()).await?.into_iter().map(|user| user.name).collect();
+    let local: BTreeSet<_> =
+        admin.describe_users(Vec::new()).await?.into_iter().map(|user| user.name).collect();
     if args.with_passwords {
-        let credentials = access::credentials(source).await?;
-        plan.add_credentials(credentials, &local, &args.replace_password).map_err(CliError::usage)?;
+        let credentials = access::credentials(source).await?.ok_or_else(|| {
+            CliError::usage("only Vltava 0.4 or later exports passwords: omit --with-passwords, and run `vltava users create`")
+        })?;
+        let hashes = match access::local_credentials(admin).await {
+            Err(error) if is_denial(error.code()) => {
+                plan.notes.push("Passwords are not compared, because you lack the permissions for a backup of this cluster.");
+                Vec::new()
+            }
+            hashes => hashes?,
+        };
+        plan.add_credentials(credentials, &local, &hashes, &args.replace_password)
+            .map_err(CliError::usage)?;
     } else if let Some(users) = access::users(source).await? {
         plan.add_users(&users, &local);
     } else {
@@ -196,6 +209,7 @@ fn report(plan: &AccessPlan, dry_run: bool) -> Report<'_> {
         surplus_acls: plan.surplus_acls.iter().map(acls::Entry::from).collect(),
         surplus_quotas: quota_views(&plan.surplus_quotas),
         surplus_users: &plan.surplus_users,
+        different_passwords: &plan.different_passwords,
         unsupported: &plan.unsupported,
         notes: &plan.notes,
     }
@@ -262,6 +276,12 @@ fn render(report: &Report<'_>) -> String {
         let names = one_line(&report.surplus_users.join(", "));
         sections.push(format!(
             "The source does not list these users. Remove revoked ones with `vltava users delete`: {names}\n"
+        ));
+    }
+    if !report.different_passwords.is_empty() {
+        let names = one_line(&report.different_passwords.join(", "));
+        sections.push(format!(
+            "These users keep another password hash than at the source. Copy it with --replace-password: {names}\n"
         ));
     }
     if !report.users_to_create.is_empty() {

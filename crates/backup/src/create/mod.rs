@@ -4,11 +4,13 @@
 //! | module | contents |
 //! |---|---|
 //! | `snapshot` | reads topics, settings and progress |
+//! | `mirrors` | on a standby, waits for the source's records |
 //! | `cut` | chooses the end offsets, and waits for open transactions |
 //! | `topics` | copies all partitions, and tracks the topics that are left out |
 //! | `partition` | copies what earlier backups lack of one partition |
 
 mod cut;
+mod mirrors;
 pub(crate) mod partition;
 mod snapshot;
 mod topics;
@@ -23,6 +25,7 @@ use vltava_proto::v1::Catalog;
 use vltava_remote_log::catalog::{CatalogSummary, Catalogs, Omissions};
 use vltava_remote_log::layout::BACKUP_CONDITIONS_CHECK;
 
+use self::mirrors::MirrorWait;
 use self::snapshot::Snapshot;
 use self::topics::{CopiedPartitions, TopicCopies};
 use crate::backup::BackupId;
@@ -48,6 +51,11 @@ pub struct CreateOptions {
 }
 
 impl CreateOptions {
+    fn includes(&self, topic: &str) -> bool {
+        !self.excluded_topics.contains(topic)
+            && (self.topics.is_empty() || self.topics.iter().any(|name| name == topic))
+    }
+
     /// A failure of the store is never tolerated: it affects every topic.
     fn tolerates(&self, error: &BackupError) -> bool {
         self.allows_partial && !matches!(error.root(), BackupError::Store(_))
@@ -85,7 +93,14 @@ pub async fn create(job: &Job, admin: &Admin, options: &CreateOptions) -> Result
         }
         let (snapshot, copied) = Box::pin(copy_cluster(job, admin, options.clone(), &mut notes)).await?;
         let Snapshot { cluster_id, created_ms, mut catalog, mut omissions } = snapshot;
-        if !options.without_schemas && !options.excluded_topics.contains(schema_registry::TOPIC) {
+        let has_schema_topic = catalog.topics.iter().any(|topic| topic.name == schema_registry::TOPIC);
+        omissions.without_schemas = options.without_schemas && !has_schema_topic;
+        omissions.without_passwords = !options.with_passwords && !catalog.users.is_empty();
+        if !has_schema_topic
+            && !options.without_schemas
+            && !options.excluded_topics.contains(schema_registry::TOPIC)
+        {
+            omissions.gaps.extend(MirrorWait { job, admin, options }.for_schemas().await?);
             match schemas::export(job, admin).await {
                 Err(error) if options.tolerates(&error) => {
                     omissions.gaps.push(format!("{}: {}", schemas::GAP, error.root()))

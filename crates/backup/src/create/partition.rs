@@ -10,6 +10,7 @@ use bytes::Bytes;
 use vltava_client::ClientError;
 use vltava_commitlog::log::AbortedTransaction;
 use vltava_model::batch::{Batch, BatchHeader};
+use vltava_model::configs::table::{CLEANUP_POLICY, DELIVER_TO, RESTORE_SOURCE};
 use vltava_model::{ErrorCode, LeaderEpoch, Offset, ProducerId, TopicPartition};
 use vltava_proto::v1::{AbortedRecords, CatalogTopic, ExportBatchesResponse};
 use vltava_remote_log::backup_log::BackupLog;
@@ -124,7 +125,7 @@ impl<S: LogSource> PartitionCopy<'_, S> {
             None if is_full => Continuity::Outdated,
             None => self.continuity(&log, &bounds).await?,
         };
-        let mut is_increment = matches!(continuity, Continuity::Continues);
+        let is_increment = matches!(continuity, Continuity::Continues);
         let full_copy_reason = match continuity {
             Continuity::Continues | Continuity::Outdated => None,
             Continuity::Diverged => Some("its history has changed since the previous backup".to_owned()),
@@ -133,10 +134,12 @@ impl<S: LogSource> PartitionCopy<'_, S> {
         if !is_increment {
             log.restart_at(bounds.start);
         }
+        let may_be_cleaned = self.may_be_cleaned(log.manifest());
+        let mut is_gap_fatal = is_increment && may_be_cleaned;
         let run = job.random() as u32;
         for _ in 0..ROUNDS_MAX {
-            let is_obsolete = match self.copy(&mut log, (end, run), is_increment).await {
-                Ok(has_all_records) if has_all_records => {
+            let is_obsolete = match self.copy(&mut log, (end, run), is_gap_fatal).await {
+                Ok(has_all_records) if has_all_records || !may_be_cleaned => {
                     let manifest = self.save(&mut log).await?;
                     return Ok(CopiedPartition {
                         manifest,
@@ -153,9 +156,20 @@ impl<S: LogSource> PartitionCopy<'_, S> {
             if is_obsolete {
                 log.restart_at(bounds.start);
             }
-            (end, is_increment) = (bounds.end, false);
+            (end, is_gap_fatal) = (bounds.end, false);
         }
         Err(BackupError::TooSlow)
+    }
+
+    /// Whether missing records can be the cleaner's work. A mirrored or restored topic also lacks aborted records, so
+    /// there only the cleanup policy, now and at the earlier backup, is evidence of it.
+    fn may_be_cleaned(&self, earlier: &Manifest) -> bool {
+        let has_changed = [CLEANUP_POLICY.name(), DELIVER_TO.name()]
+            .into_iter()
+            .any(|name| earlier.topic().configs.get(name) != self.topic.configs.get(name));
+        self.topic.is_cleaned
+            || !self.topic.configs.contains_key(RESTORE_SOURCE.name())
+            || (has_changed && !earlier.is_empty())
     }
 
     /// Compares the copy's last batch with the log's. Offsets and leader epochs are not enough: both repeat after a
@@ -225,7 +239,7 @@ impl<S: LogSource> PartitionCopy<'_, S> {
         &self,
         log: &mut BackupLog,
         (end, run): (Offset, u32),
-        is_increment: bool,
+        is_gap_fatal: bool,
     ) -> Result<bool, Interruption> {
         let mut has_all_records = true;
         while log.manifest().end() < end {
@@ -238,7 +252,7 @@ impl<S: LogSource> PartitionCopy<'_, S> {
                 let random = u64::from(run) << 32 | self.job.random() >> 32;
                 let id = ObjectId { base: log.manifest().end(), epoch: LeaderEpoch::ZERO, random };
                 let mut upload = SegmentUpload::new(self.job.store.clone(), log.folder(), id);
-                let uploaded = self.upload(&mut upload, end, last_epoch, is_increment).await;
+                let uploaded = self.upload(&mut upload, end, last_epoch, is_gap_fatal).await;
                 if uploaded.is_err() {
                     upload.abort().await;
                 }
@@ -261,7 +275,7 @@ impl<S: LogSource> PartitionCopy<'_, S> {
         upload: &mut SegmentUpload,
         end: Offset,
         mut last_epoch: Option<LeaderEpoch>,
-        is_increment: bool,
+        is_gap_fatal: bool,
     ) -> Result<(UploadedSegment, bool), Interruption> {
         let (mut bytes, mut has_all_records) = (0, true);
         while upload.end() < end && bytes < SEGMENT_BYTES {
@@ -289,7 +303,7 @@ impl<S: LogSource> PartitionCopy<'_, S> {
             last_epoch = batches.last().and_then(|batch| batch.header().leader_epoch);
             has_all_records &=
                 batches.iter().map(Batch::header).all(|it| it.record_count == it.written_count());
-            if is_increment && !has_all_records {
+            if is_gap_fatal && !has_all_records {
                 return Err(Interruption::Obsolete);
             }
             let size = kept.len();

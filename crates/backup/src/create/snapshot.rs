@@ -10,6 +10,7 @@ use vltava_proto::v1::{
 use vltava_remote_log::catalog::Omissions;
 
 use super::CreateOptions;
+use super::mirrors::MirrorWait;
 use crate::error::some_of;
 use crate::job::{REQUESTS_AT_ONCE, try_each};
 use crate::{BackupError, Job};
@@ -38,13 +39,14 @@ impl Snapshot {
             }
         })
         .await?;
+        let gaps = Vec::from_iter(MirrorWait { job, admin, options }.for_records().await?);
 
         // Results may have gone to a topic or partition that was created meanwhile, such as a dead-letter topic.
         let mut catalog = export_catalog(job, admin, options).await?.catalog.unwrap_or_default();
         keep_earlier_schedules(&mut catalog, &before);
         catalog.topics.retain(|topic| !options.excluded_topics.contains(&topic.name));
         let excluded_topics = options.excluded_topics.iter().cloned().collect();
-        let mut omissions = Omissions { excluded_topics, ..Omissions::default() };
+        let mut omissions = Omissions { excluded_topics, gaps, ..Omissions::default() };
         for exported in groups {
             match exported {
                 Ok(exported) => catalog.groups.extend(exported.groups),

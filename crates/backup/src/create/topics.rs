@@ -6,11 +6,12 @@ use std::fmt;
 
 use vltava_client::{Admin, ClientError};
 use vltava_model::configs::table::DELIVER_TO;
-use vltava_model::{ErrorCode, TopicPartition};
+use vltava_model::{ErrorCode, TopicPartition, schema_registry};
 use vltava_proto::v1::{CatalogTopic, ExportBatchesRequest, ExportBatchesResponse};
 
 use super::CreateOptions;
 use super::cut::Cut;
+use super::mirrors::MirrorWait;
 use super::partition::{CopiedPartition, LogSource, PartitionCopy};
 use super::snapshot::Snapshot;
 use crate::backup::partition_of;
@@ -91,6 +92,10 @@ impl<'a> TopicCopies<'a> {
         job.progress().partitions += topics.iter().map(|it| it.partitions.len() as u64).sum::<u64>();
         let mut copied = CopiedPartitions::new();
         for round in rounds(topics) {
+            if round.iter().any(|place| topics[*place].name == schema_registry::TOPIC) {
+                let wait = MirrorWait { job, admin, options: self.options };
+                snapshot.omissions.gaps.extend(wait.for_schemas().await?);
+            }
             let leaders = round.iter().map(|place| &topics[*place]).flat_map(|topic| {
                 (0..topic.partitions.len()).map(move |index| Leader { admin: admin.sticky(), topic, index })
             });
@@ -132,7 +137,8 @@ impl<'a> TopicCopies<'a> {
 }
 
 /// The places of the topics, in rounds. A scheduled topic comes before its target: the cleaner removes delivered records
-/// from it, and those then have to be in the target's copy.
+/// from it, and those then have to be in the target's copy. An external registry's topic comes last, so that it has
+/// the schemas of all records.
 fn rounds(topics: &[CatalogTopic]) -> Vec<Vec<usize>> {
     let by_name: BTreeMap<&str, &CatalogTopic> = topics.iter().map(|it| (it.name.as_str(), it)).collect();
     let mut rounds: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
@@ -140,7 +146,8 @@ fn rounds(topics: &[CatalogTopic]) -> Vec<Vec<usize>> {
         let chain = std::iter::successors(Some(topic), |it| {
             by_name.get(it.configs.get(DELIVER_TO.name())?.trim()).copied()
         });
-        rounds.entry(chain.take(topics.len()).count()).or_default().push(place);
+        let rank = if topic.name == schema_registry::TOPIC { 0 } else { chain.take(topics.len()).count() };
+        rounds.entry(rank).or_default().push(place);
     }
     rounds.into_values().rev().collect()
 }
@@ -150,14 +157,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scheduled_topics_come_before_their_targets() {
+    fn scheduled_topics_come_before_their_targets_and_schemas_last() {
         let topic = |(name, target): (&str, Option<&str>)| CatalogTopic {
             name: name.to_owned(),
             configs: target.map(|it| (DELIVER_TO.name().to_owned(), it.to_owned())).into_iter().collect(),
             ..CatalogTopic::default()
         };
-        let topics =
-            [("jobs", None), ("later", Some("soon")), ("soon", Some("jobs")), ("other", Some("missing"))];
-        assert_eq!(rounds(&topics.map(topic)), [vec![1], vec![2], vec![0, 3]]);
+        let topics = [
+            ("jobs", None),
+            ("later", Some("soon")),
+            ("soon", Some("jobs")),
+            ("other", Some("missing")),
+            ("_schemas", None),
+        ];
+        assert_eq!(rounds(&topics.map(topic)), [vec![1], vec![2], vec![0, 3], vec![4]]);
     }
 }

@@ -2,8 +2,10 @@
 //!
 //! | module | contents |
 //! |---|---|
+//! | `displacement` | which backups `--keep` deletes |
 //! | `garbage` | which objects of a partition are known to be unneeded |
 
+mod displacement;
 mod garbage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,9 +14,11 @@ use std::ops::{Range, RangeInclusive};
 
 use serde::Serialize;
 use vltava_model::TopicPartition;
+use vltava_proto::v1::Catalog;
 use vltava_remote_log::catalog::Catalogs;
 use vltava_remote_log::layout::{BACKUP_TOPICS, LogFolder};
 
+use self::displacement::{Coverage, displaced};
 use self::garbage::{Evidence, PartitionObjects, by_partition};
 use crate::backup::{Backup, BackupId, ListedBackup, list_numbered, no_backups, not_found, partition_of};
 use crate::error::some_of;
@@ -47,31 +51,27 @@ pub struct PruneReport {
     pub dry_run: bool,
 }
 
-/// An unreadable backup is neither counted nor deleted, unless it is named. A partial backup never displaces a complete
-/// one.
-fn select_deleted(listed: &[ListedBackup], rule: &PruneRule) -> BTreeSet<BackupId> {
-    #[derive(Default)]
-    struct NewerBackups {
-        all: usize,
-        complete: usize,
-    }
+/// A backup without a readable summary is neither counted nor deleted, unless it is named.
+async fn select_deleted(
+    job: &Job,
+    listed: &[ListedBackup],
+    rule: &PruneRule,
+) -> Result<BTreeSet<BackupId>, BackupError> {
     let count = match rule {
-        PruneRule::Delete(numbers) => return numbers.iter().copied().map(BackupId::Number).collect(),
+        PruneRule::Delete(numbers) => return Ok(numbers.iter().copied().map(BackupId::Number).collect()),
         PruneRule::KeepNewest(count) => count.get(),
     };
-    let mut series: BTreeMap<_, NewerBackups> = BTreeMap::new();
-    let mut deleted = BTreeSet::new();
-    for (id, summary) in listed.iter().rev().filter_map(|it| Some((it.id, it.summary.as_ref().ok()?))) {
-        let key = (summary.cluster_id, &summary.selection, &summary.omissions.excluded_topics);
-        let newer = series.entry(key).or_default();
-        let is_complete = summary.omissions.gaps.is_empty();
-        if newer.complete >= count || (!is_complete && newer.all >= count) {
-            deleted.insert(id);
-        }
-        newer.all += 1;
-        newer.complete += usize::from(is_complete);
+    let mut backups = Vec::new();
+    for (id, summary) in listed.iter().filter_map(|it| Some((it.id, it.summary.as_ref().ok()?))) {
+        let catalog = match Backup::open(job, id).await {
+            Ok(backup) => backup.catalog,
+            Err(error) if error.root().may_pass() => return Err(error),
+            // If it is kept, `read_references` reports it before anything is deleted.
+            Err(_) => Catalog::default(),
+        };
+        backups.push(Coverage::new(id, summary, &catalog));
     }
-    deleted
+    Ok(displaced(&backups, count))
 }
 
 pub async fn prune(job: &Job, rule: &PruneRule, options: PruneOptions) -> Result<PruneReport, BackupError> {
@@ -99,7 +99,7 @@ async fn run(
 ) -> Result<PruneReport, BackupError> {
     let catalogs = Catalogs::of_backups(job.store.clone());
     let listed = list_numbered(job).await?;
-    let selected = select_deleted(&listed, rule);
+    let selected = select_deleted(job, &listed, rule).await?;
     if let Some(id) = selected.iter().find(|id| listed.iter().all(|it| it.id != **id)) {
         return Err(not_found(&job.store, *id));
     }

@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use object_store::memory::InMemory;
+use prost::Message;
+use vltava_proto::v1::Catalog;
 use vltava_remote_log::Store;
 use vltava_remote_log::catalog::Catalogs;
 use vltava_remote_log::faulty_store::faulty_store;
@@ -89,4 +91,25 @@ async fn a_deletion_that_arrives_after_prune_was_killed_hits_only_a_pruned_backu
         late_deletions += usize::from(settled != listed);
     }
     assert!(late_deletions > 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_without_schemas_or_passwords_displaces_only_its_like() {
+    let full = Catalog {
+        schemas: vec![Default::default()],
+        users: vec!["admin".to_owned()],
+        credentials: vec![Default::default()],
+        ..Catalog::default()
+    };
+    for lesser in
+        [Catalog { schemas: vec![], ..full.clone() }, Catalog { credentials: vec![], ..full.clone() }]
+    {
+        let job = memory_job();
+        let catalogs = Catalogs::of_backups(job.store.clone());
+        for catalog in [&lesser, &full, &full, &lesser, &lesser] {
+            catalogs.add(&summary(1, &[]), catalog.encode_to_vec().into()).await.unwrap();
+        }
+        prune(&job, &keep(1), PruneOptions::default()).await.unwrap();
+        assert_eq!(catalogs.numbers().await.unwrap(), [3, 5]);
+    }
 }

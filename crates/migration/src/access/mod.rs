@@ -4,4 +4,4 @@ mod acls;
 mod plan;
 
 pub use acls::SourceAcls;
-pub use plan::{AccessPlan, Quotas, SourceQuotas, Step, UnknownUser};
+pub use plan::{AccessPlan, Quotas, SourceQuotas, Step, UnknownUser, different_passwords};

@@ -39,6 +39,8 @@ pub struct AccessPlan {
     pub credentials: Vec<ScramRecord>,
     pub users_to_create: Vec<String>,
     pub surplus_users: Vec<String>,
+    /// The users who keep a password hash that is not the source's.
+    pub different_passwords: Vec<String>,
     pub unsupported: Vec<String>,
     pub notes: Vec<&'static str>,
 }
@@ -92,15 +94,15 @@ impl AccessPlan {
         &mut self,
         mut source: Vec<ScramRecord>,
         local: &BTreeSet<String>,
+        local_hashes: &[ScramRecord],
         replaced: &[String],
     ) -> Result<(), UnknownUser> {
         let names: BTreeSet<String> = source.iter().map(|user| user.name.clone()).collect();
         if let Some(name) = replaced.iter().find(|name| !names.contains(*name)) {
             return Err(UnknownUser(one_line(name)));
         }
-        if names.intersection(local).any(|name| !replaced.contains(name)) {
-            self.notes.push("The passwords of existing users are not compared. Copy a changed one with --replace-password.");
-        }
+        self.different_passwords = different_passwords(&source, local_hashes);
+        self.different_passwords.retain(|name| !replaced.contains(name));
         source.retain(|user| !local.contains(&user.name) || replaced.contains(&user.name));
         self.credentials = source;
         self.surplus_users = local.difference(&names).cloned().collect();
@@ -141,6 +143,18 @@ impl AccessPlan {
             requests(&select(&self.removed_acls, is_cluster, &[permission]), Step::DeleteAcls)
         })
     }
+}
+
+/// The users of both clusters who lack one of the source's password hashes here. Hashes are salted, so this includes a
+/// password that was set to the same text in each cluster.
+pub fn different_passwords(source: &[ScramRecord], local: &[ScramRecord]) -> Vec<String> {
+    let mut by_name: BTreeMap<&str, Vec<&ScramRecord>> = BTreeMap::new();
+    for hash in local {
+        by_name.entry(&hash.name).or_default().push(hash);
+    }
+    let different =
+        source.iter().filter(|hash| by_name.get(&*hash.name).is_some_and(|own| !own.contains(hash)));
+    BTreeSet::from_iter(different.map(|hash| hash.name.clone())).into_iter().collect()
 }
 
 fn requests<T: Clone>(items: &[T], step: fn(Vec<T>) -> Step) -> Vec<Step> {
@@ -193,13 +207,16 @@ mod tests {
 
     #[test]
     fn only_missing_and_named_users_get_a_password() {
-        let local = ["kept", "named", "revoked"].map(String::from).into();
-        let source = ["kept", "named", "new"].map(user).to_vec();
+        let changed = |name| ScramRecord { iterations: 1, ..user(name) };
+        let hashes = [user("same"), changed("kept"), changed("named"), user("revoked")];
+        let local = hashes.iter().map(|hash| hash.name.clone()).collect();
+        let source = ["same", "kept", "named", "new"].map(user).to_vec();
         let mut plan = AccessPlan::default();
-        assert!(plan.add_credentials(source.clone(), &local, &["revoked".to_owned()]).is_err());
-        plan.add_credentials(source, &local, &["named".to_owned()]).unwrap();
+        assert!(plan.add_credentials(source.clone(), &local, &hashes, &["revoked".to_owned()]).is_err());
+        plan.add_credentials(source, &local, &hashes, &["named".to_owned()]).unwrap();
         assert_eq!(plan.credentials, ["named", "new"].map(user));
         assert_eq!(plan.surplus_users, ["revoked"]);
+        assert_eq!(plan.different_passwords, ["kept"]);
     }
 
     #[test]

@@ -7,19 +7,30 @@ use vltava_proto::v1::{MirrorDescription, MirrorPartitionStatus, MirrorState, Mi
 
 use super::has_state;
 
-/// What a running primary had when a reversal began. Only stable records are copied, so once the copy has all of it,
-/// every transaction that was open then has ended.
+/// What the source had when a reversal or a backup began. Only stable records are copied, so once the copy has all of
+/// it, every transaction that was open then has ended.
 #[derive(Default)]
 pub struct Backlog {
     /// The first high watermark that was seen for each partition.
     goals: BTreeMap<String, u64>,
+    /// How many offsets below the goals the copy had at the last observation.
+    pub copied: u64,
 }
 
 impl Backlog {
-    /// Returns what the copy still waits for.
+    /// Returns what the following topics still wait for.
     pub fn observe<'a>(&mut self, topics: impl IntoIterator<Item = &'a MirrorTopicStatus>) -> Vec<String> {
+        self.observe_all(topics.into_iter().filter(|topic| has_state(topic, MirrorState::Following)))
+    }
+
+    /// The same for topics in any state.
+    pub fn observe_all<'a>(
+        &mut self,
+        topics: impl IntoIterator<Item = &'a MirrorTopicStatus>,
+    ) -> Vec<String> {
         let mut blockers = Vec::new();
-        for topic in topics.into_iter().filter(|topic| has_state(topic, MirrorState::Following)) {
+        self.copied = 0;
+        for topic in topics {
             for status in &topic.partitions {
                 let name = format!("{}-{}", topic.name, status.partition);
                 let Some((end, stable)) = status.source_end_offset.zip(status.source_stable_offset) else {
@@ -27,6 +38,7 @@ impl Backlog {
                     continue;
                 };
                 let goal = *self.goals.entry(name.clone()).or_insert(end);
+                self.copied = self.copied.saturating_add(goal.min(status.end_offset.unwrap_or(0)));
                 if stable < goal {
                     blockers.push(format!(
                         "{name} has an open transaction at the primary, from offset {stable}: see `vltava transactions \
@@ -34,7 +46,11 @@ impl Backlog {
                         topic.name
                     ));
                 } else if status.end_offset < Some(goal) {
-                    blockers.push(format!("{name} is still catching up"));
+                    let is_paused = has_state(topic, MirrorState::Paused);
+                    blockers.push(format!(
+                        "{name} is {}",
+                        if is_paused { "paused" } else { "still catching up" }
+                    ));
                 }
             }
         }

@@ -16,15 +16,14 @@ use object_store::path::Path as ObjectPath;
 use tokio::sync::Semaphore;
 use vltava_threads::{joined, offload};
 
-use super::ObjectInfo;
 use super::backend::{Backend, Part, Request, Response, WriteMode};
 use super::error::{RequestError, RequestResult};
+use super::reserve::Reserve;
 use super::watchdog::Watchdog;
+use super::{FILE_MODE, ObjectInfo};
 
 /// A timeout cannot interrupt a blocking call, so a directory that hangs holds up to this many threads.
 pub(super) const CALLS_MAX: usize = 32;
-/// Objects hold records and password hashes. The umask decides what the group may do.
-const FILE_MODE: u32 = 0o660;
 /// A read reports its progress in steps of this size.
 const READ_BYTES: u64 = 512 << 10;
 
@@ -38,6 +37,7 @@ pub(super) struct Directory {
 struct FileRequest {
     root: Arc<Path>,
     path: PathBuf,
+    reserve: Reserve,
     watchdog: Watchdog,
 }
 
@@ -57,7 +57,8 @@ impl Directory {
         work: impl FnOnce(&FileRequest) -> RequestResult<T> + Send + 'static,
     ) -> Response<'_, T> {
         let path = resolve(&self.root, &request.name);
-        let request = FileRequest { root: self.root.clone(), path, watchdog: request.watchdog };
+        let reserve = Reserve::of(&self.root, &request.name);
+        let request = FileRequest { root: self.root.clone(), path, reserve, watchdog: request.watchdog };
         Box::pin(async move {
             // Requests wait here, where a timeout removes them, and not in the thread pool's unbounded queue.
             let permit = self.calls.clone().acquire_owned().await;
@@ -90,15 +91,12 @@ impl Backend for Directory {
     }
 
     fn put(&self, request: Request, content: PutPayload, mode: WriteMode) -> Response<'_, ()> {
-        self.call(request, move |request| {
-            let staging = request.staging_path(&request.create_staging_file()?);
-            let result = request.write(&staging, 0, &content).and_then(|()| request.publish(&staging, mode));
-            if (result.is_err() || mode == WriteMode::Create)
-                && let Err(error) = if_exists(fs::remove_file(&staging))
-            {
-                tracing::debug!(%error, path = %staging.display(), "a staging file stays in the store");
+        self.call(request, move |request| match request.reserve.write(|| request.put(&content, mode)) {
+            // The check of conditional writes must pass on a full disk too.
+            Err(RequestError::Full(_)) if mode == WriteMode::Create && request.path.exists() => {
+                Err(RequestError::Exists)
             }
-            result
+            result => result,
         })
     }
 
@@ -183,6 +181,17 @@ impl Backend for Directory {
 }
 
 impl FileRequest {
+    fn put(&self, content: &PutPayload, mode: WriteMode) -> RequestResult<()> {
+        let staging = self.staging_path(&self.create_staging_file()?);
+        let result = self.write(&staging, 0, content).and_then(|()| self.publish(&staging, mode));
+        if (result.is_err() || mode == WriteMode::Create)
+            && let Err(error) = if_exists(fs::remove_file(&staging))
+        {
+            tracing::debug!(%error, path = %staging.display(), "a staging file stays in the store");
+        }
+        result
+    }
+
     fn check_root(&self) -> RequestResult<()> {
         match fs::read_dir(&self.root) {
             Err(error) if error.kind() == ErrorKind::NotFound => Err(RequestError::Other(format!(
@@ -240,6 +249,7 @@ impl FileRequest {
     fn create_staging_file(&self) -> RequestResult<String> {
         let mut number = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();
         self.create_parents(&self.path)?;
+        self.reserve.refill()?;
         loop {
             let upload_id = number.to_string();
             match OpenOptions::new()

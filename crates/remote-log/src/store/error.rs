@@ -38,6 +38,8 @@ pub(super) enum RequestError {
     Exists,
     #[error("{0}")]
     Denied(String),
+    #[error("{0}")]
+    Full(String),
     #[error("no answer within {} s", .0.as_secs())]
     TimedOut(Duration),
     #[error("{0}")]
@@ -50,6 +52,7 @@ impl From<io::Error> for RequestError {
     fn from(error: io::Error) -> Self {
         match error.kind() {
             ErrorKind::NotFound => Self::NotFound(error.to_string()),
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Self::Full(error.to_string()),
             ErrorKind::ReadOnlyFilesystem => Self::Denied(format!(
                 "{error}: mount the directory read-write; under systemd, add it to ReadWritePaths= of the unit"
             )),

@@ -9,6 +9,7 @@ mod directory;
 mod environment;
 mod error;
 mod object_writer;
+mod reserve;
 mod runtime;
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,8 @@ use self::watchdog::Watchdog;
 const BUCKET_TIMEOUT: Duration = Duration::from_secs(30);
 /// For directories, where a retry does not get a new connection, and for long requests that cannot report progress.
 const LONG_TIMEOUT: Duration = Duration::from_secs(90);
+/// Objects in a directory hold records and password hashes. The umask decides what the group may do.
+const FILE_MODE: u32 = 0o660;
 /// What S3 deletes by one request.
 const DELETED_AT_ONCE: usize = 1_000;
 

@@ -1,8 +1,9 @@
-//! Reads the ACLs and schemas of both clusters. A mirror does not need the permissions for this, so all findings are
-//! warnings.
+//! Reads the ACLs, passwords and schemas of both clusters. A mirror does not need the permissions for this, so all
+//! findings are warnings.
 
 use bytes::Bytes;
 use vltava_kafka_client::TopicPartition;
+use vltava_migration::access::different_passwords;
 use vltava_migration::verify::schemas::{self, Schemas};
 use vltava_migration::verify::{Findings, Report};
 use vltava_model::ErrorCode;
@@ -14,6 +15,11 @@ use crate::migration::access;
 pub async fn compare(clusters: &Clusters, report: &mut Report) {
     let acls = compare_acls(clusters).await.unwrap_or_else(|error| error.findings("ACLs"));
     report.cluster.add("acls", acls.into_warnings());
+    let passwords =
+        compare_passwords(clusters).await.unwrap_or_else(|error| error.findings("passwords")).into_warnings();
+    if !passwords.warnings.is_empty() {
+        report.cluster.add("passwords", passwords);
+    }
     let schemas = compare_schemas(clusters).await.unwrap_or_else(|error| error.findings("schemas"));
     report.cluster.add("schemas", schemas.into_warnings());
 }
@@ -24,6 +30,28 @@ async fn compare_acls(clusters: &Clusters) -> Result<Findings, ReadError> {
         return Ok(Findings::default());
     };
     Ok(acls.compare(&access::local_acls(&clusters.admin).await.map_err(ReadError::fatal)?))
+}
+
+/// Only a Vltava source exports hashes, and only to its administrators. Other users can still pass a strict comparison.
+async fn compare_passwords(clusters: &Clusters) -> Result<Findings, ReadError> {
+    let compare = async || {
+        let original = access::credentials(&clusters.source.cluster).await?.unwrap_or_default();
+        if original.is_empty() {
+            return Ok(Vec::new());
+        }
+        Ok(different_passwords(&original, &access::local_credentials(&clusters.admin).await?))
+    };
+    let users = match clusters.retry(compare).await {
+        Err(error) if error.is_denied => Vec::new(),
+        users => users?,
+    };
+    let warnings = users.iter().map(|user| {
+        format!(
+            "user {user} has another password hash than at the source: copy it with `vltava mirror sync-access \
+             --with-passwords --replace-password`"
+        )
+    });
+    Ok(Findings { warnings: warnings.collect(), ..Findings::default() })
 }
 
 async fn compare_schemas(clusters: &Clusters) -> Result<Findings, ReadError> {

@@ -1,0 +1,119 @@
+//! Waits until a standby has what its sources have now.
+//!
+//! A mirror copies groups, topics and schemas independently. So a saved position can be ahead of its results, and a
+//! saved record ahead of its schema, until the copy has reached the source's ends of a later moment.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use vltava_client::Admin;
+use vltava_mirror::cutover::catch_up::Backlog;
+use vltava_mirror::cutover::{failure, is_demoted, is_pending};
+use vltava_model::{Backoff, ErrorCode, schema_registry};
+use vltava_proto::v1::{DescribeMirrorRequest, MirrorDescription, MirrorProblemKind, MirrorTopicStatus};
+
+use super::CreateOptions;
+use crate::error::some_of;
+use crate::{BackupError, Job};
+
+/// Each poll asks the source for the ends of all partitions.
+const POLL_BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
+
+pub(super) struct MirrorWait<'a> {
+    pub job: &'a Job,
+    pub admin: &'a Admin,
+    pub options: &'a CreateOptions,
+}
+
+fn is_copy(topic: &MirrorTopicStatus) -> bool {
+    is_pending(topic) && !is_demoted(topic)
+}
+
+impl MirrorWait<'_> {
+    /// Call this after positions are read. Returns the gap of a partial backup.
+    pub async fn for_records(&self) -> Result<Option<String>, BackupError> {
+        self.wait("mirrored records", &|name| name != schema_registry::TOPIC && self.options.includes(name))
+            .await
+    }
+
+    /// Call this after records are copied.
+    pub async fn for_schemas(&self) -> Result<Option<String>, BackupError> {
+        self.wait("mirrored schemas", &|name| name == schema_registry::TOPIC).await
+    }
+
+    async fn wait(
+        &self,
+        what: &str,
+        is_wanted: &dyn Fn(&str) -> bool,
+    ) -> Result<Option<String>, BackupError> {
+        let mirrors = match self.job.retry(async || self.admin.list_mirrors().await).await {
+            // The cluster runs a release without mirrors.
+            Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => return Ok(None),
+            mirrors => mirrors?,
+        };
+        let mut reasons = Vec::new();
+        for mirror in mirrors {
+            // A backup of this cluster's own topics must not depend on a source.
+            if mirror.topics.iter().any(|topic| is_copy(topic) && self.options.includes(&topic.name)) {
+                reasons.extend(self.catch_up(mirror.settings.unwrap_or_default().name, is_wanted).await?);
+            }
+        }
+        self.job.progress().waiting_for = None;
+        if reasons.is_empty() {
+            return Ok(None);
+        }
+        let gap = format!("{what} may be missing: {}", some_of(reasons));
+        if self.options.allows_partial {
+            return Ok(Some(gap));
+        }
+        Err(BackupError::Incomplete(format!(
+            "no backup was created, because {gap}. See `vltava mirror status`, and wait longer with --timeout, or use \
+             --exclude-topic or --allow-partial"
+        )))
+    }
+
+    /// Returns what is still missing when a copy has failed, or has made no progress for the timeout.
+    async fn catch_up(
+        &self,
+        name: String,
+        is_wanted: &dyn Fn(&str) -> bool,
+    ) -> Result<Vec<String>, BackupError> {
+        // The first request also creates the source's new topics and partitions, to which results may have gone.
+        let mut request = DescribeMirrorRequest { name, refresh_ends: true, refresh_groups: true };
+        let mut backlog = Backlog::default();
+        let mut backoff = POLL_BACKOFF;
+        let mut most_copied = 0;
+        let mut progress_at = Instant::now();
+        loop {
+            let mirror = self.job.retry(async || self.admin.describe_mirror(request.clone()).await).await?;
+            let copies = mirror.topics.iter().filter(|topic| is_copy(topic) && is_wanted(&topic.name));
+            let running = copies.filter(|topic| failure(topic).is_none());
+            request.refresh_groups &=
+                running.clone().flat_map(|it| &it.partitions).any(|it| it.source_end_offset.is_none());
+            let behind = backlog.observe_all(running);
+            if backlog.copied > most_copied {
+                most_copied = backlog.copied;
+                progress_at = Instant::now();
+            }
+            if behind.is_empty() || progress_at.elapsed() >= self.job.retry_timeout {
+                return Ok([failed_copies(&mirror, is_wanted), behind].concat());
+            }
+            self.job.progress().waiting_for = Some(some_of(behind));
+            tokio::time::sleep(backoff.next_delay()).await;
+        }
+    }
+}
+
+/// The topics that have failed, and those that the mirror selects but could not create.
+fn failed_copies(mirror: &MirrorDescription, is_wanted: &dyn Fn(&str) -> bool) -> Vec<String> {
+    let existing: BTreeSet<_> = mirror.topics.iter().map(|topic| &topic.name).collect();
+    let failed = mirror.topics.iter().filter(|topic| failure(topic).is_some()).map(|topic| &topic.name);
+    let problems = mirror.problems.iter().filter(|problem| problem.kind() == MirrorProblemKind::NotCopied);
+    let absent = problems.map(|it| &it.topic).filter(|name| !name.is_empty() && !existing.contains(name));
+    failed
+        .chain(absent)
+        .filter(|name| is_wanted(name))
+        .map(|name| format!("the copy of {name} has failed"))
+        .collect()
+}
