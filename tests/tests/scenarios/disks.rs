@@ -176,7 +176,7 @@ impl SmallDisk {
     }
 
     /// Takes all free space with one file, and returns its path.
-    fn fill(&self) -> PathBuf {
+    pub fn fill(&self) -> PathBuf {
         let path = self.0.join("filler");
         let file = File::create(&path).expect("a file can be made");
         let mut taken = 0;

@@ -114,6 +114,7 @@ mod disks;
 mod ephemeral;
 mod feature_pairs;
 mod follower_reads;
+mod full_store;
 mod groups;
 mod grpc_transactions;
 mod health;

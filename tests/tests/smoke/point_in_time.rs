@@ -1,7 +1,9 @@
 //! The main path of the `point_in_time` scenarios.
 
 use serde_json::json;
-use vltava_tests::fixtures::backups::{backup, directory, numbered, positions, produce, report};
+use vltava_tests::fixtures::backups::{
+    assert_fails, backup, directory, numbered, positions, produce, report,
+};
 use vltava_tests::fixtures::scheduled_delivery::{LATER, ORDERS, now_ms, single, wait_waiting};
 use vltava_tests::fixtures::support::create;
 
@@ -38,6 +40,12 @@ fn progress_whose_results_are_cut_off_is_taken_back() {
     backup(&old, "create", &url, &[]).ok();
 
     let new = single("");
+    // A delivery cannot be repeated once its scheduled record is gone.
+    old.cli(&["topics", "delete-records", LATER, "--partition", "0", "--before-offset", "2", "--yes"]).ok();
+    backup(&old, "create", &url, &[]).ok();
+    let partial = backup(&new, "restore", &url, &["--until", &until, "--backup", "3", "--dry-run"]);
+    assert_fails(partial, 1, "deliveries to reminders are cut off");
+
     let restored = report(&new, "restore", &url, &["--until", &until]);
     for (topic, target, expected) in [(LATER, "reminders", "before\nafter\n"), ("held", "late", "overdue\n")]
     {
@@ -47,5 +55,5 @@ fn progress_whose_results_are_cut_off_is_taken_back() {
     assert_eq!(positions(&new, "billing"), [(ORDERS.to_owned(), 0, 2)]);
     assert_eq!(positions(&new, "newcomer"), [(ORDERS.to_owned(), 0, 0)]);
     assert_eq!(restored["unverified_groups"], json!([]));
-    assert!(restored["notes"].to_string().contains("deliveries to reminders are cut off"), "{restored}");
+    assert_eq!(restored["gaps"], json!([]));
 }

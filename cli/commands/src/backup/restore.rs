@@ -141,7 +141,11 @@ pub async fn run(args: RestoreArgs, context: &Context) -> CliResult {
         0 => Err(CliError::failed(format!(
             "the restore is partial ({}): use --allow-partial to accept this{}",
             one_line(&report.gaps[0]),
-            if options.tier.is_some() { "" } else { ", or restore a backup together with --tier" }
+            if options.tier.is_some() || options.until_ms.is_some() {
+                ""
+            } else {
+                ", or restore a backup together with --tier"
+            }
         ))),
         count => Err(CliError::failed(format!(
             "{} could not be restored: fix the cause and run this again",

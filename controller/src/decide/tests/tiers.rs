@@ -93,3 +93,17 @@ fn a_resumed_partition_has_only_its_leader_in_sync_and_an_epoch_above_the_stores
     assert_eq!(record_store(&mut cluster, &adoption(6, 0)), Ok(()));
     assert_eq!(cluster.summary(topic), (Some(1), vec![1], vec![], 7));
 }
+
+#[test]
+fn an_accepted_loss_outlives_later_manifests_and_snapshots() {
+    let mut cluster = Cluster::of(&[1]);
+    let topic = cluster.topic("t", &[&[1]], &[]);
+    let loss = RecordedTier { lost_below: Offset::new(40), ..tier(topic, 0) };
+    let change = TierChange { tier: Some(loss.to_record()), ..TierChange::default() };
+    record_store(&mut cluster, &RecordStoreRequest { partitions: vec![change], ..claim(1) }).unwrap();
+    report(&mut cluster, 1, 0, tier(topic, 1)).unwrap();
+    let restored = Image::from_snapshot(&cluster.view().image.to_snapshot()).unwrap();
+    assert_eq!(restored.tiers().lost_below(loss.partition), loss.lost_below);
+    cluster.apply(&[record::topic_removed(topic)]);
+    assert_eq!(cluster.view().image.tiers().losses().count(), 0);
+}

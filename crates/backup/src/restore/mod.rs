@@ -181,7 +181,7 @@ pub async fn restore(
     let mut targets = Box::pin(targets::open(job, admin, &source, &planned, options, &mut report)).await?;
     let mut cuts = Vec::new();
     if let Some(until_ms) = options.until_ms {
-        cuts = Box::pin(until::rewind(job, &source, &mut targets, until_ms, &mut report.notes)).await?;
+        cuts = Box::pin(until::rewind(job, &source, &mut targets, until_ms, &mut report)).await?;
         cuts.extend(rewind_point::failed_partitions(&planned, &report));
     }
     let logs = || targets.iter().flat_map(|target| &target.logs).map(|log| &log.stored);

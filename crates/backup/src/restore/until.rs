@@ -9,12 +9,12 @@ use vltava_model::configs::table::DELIVER_TO;
 use vltava_proto::v1::{CatalogTopic, ScheduleProgress};
 use vltava_remote_log::RemoteReader;
 
-use super::RestoreOptions;
 use super::cursor::RecordCursor;
 use super::records::StoredLog;
 use super::rewind_point::CutPartition;
 use super::source::Source;
 use super::targets::{PartitionLog, Target};
+use super::{RestoreOptions, RestoreReport};
 use crate::backup::{Backup, ListedBackup, id_of};
 use crate::error::some_of;
 use crate::job::{PARTITIONS_AT_ONCE, try_each};
@@ -174,8 +174,9 @@ pub(super) async fn rewind<'a>(
     source: &Source,
     targets: &mut [Target<'a>],
     until_ms: i64,
-    notes: &mut Vec<String>,
+    report: &mut RestoreReport,
 ) -> Result<Vec<CutPartition<'a>>, BackupError> {
+    let RestoreReport { notes, gaps, .. } = report;
     let delivery_targets: BTreeSet<_> =
         targets.iter().filter_map(|it| delivery_target(it.plan.source)).collect();
     let partitions =
@@ -216,9 +217,11 @@ pub(super) async fn rewind<'a>(
         (scans.iter().filter(|(_, _, cut_off)| cut_off.first_due_ms.is_some()))
             .map(|(plan, ..)| plan.source.name.as_str())
             .collect();
-    for plan in targets.iter().map(|target| target.plan) {
-        if let Some(target) = delivery_target(plan.source).filter(|name| lose_deliveries.contains(name)) {
-            notes.push(format!(
+    for Target { plan, logs, .. } in targets.iter() {
+        if let Some(target) = delivery_target(plan.source).filter(|name| lose_deliveries.contains(name))
+            && lacks_records(job, logs).await?
+        {
+            gaps.push(format!(
                 "deliveries to {target} are cut off, and {} does not repeat those whose scheduled records the cleaner \
                  had removed before the backup: to find them, restore {target} with --as and without --until, and look \
                  for the header {DELIVERED_AT}",
@@ -237,6 +240,23 @@ pub(super) async fn rewind<'a>(
         Some(CutPartition { topic: plan.source, index, first_lost: cut_off.first_lost? })
     });
     Ok(cuts.collect())
+}
+
+/// Whether any offset below the cuts has no record. A delivery does not name its scheduled record, so any removed one may
+/// belong to a delivery that is cut off.
+async fn lacks_records(job: &Job, logs: &[PartitionLog<'_>]) -> Result<bool, BackupError> {
+    for log in logs {
+        let mut cursor = RecordCursor::new(job, log.reader, &log.stored, log.stored.offsets.clone());
+        for expected in 0..log.stored.offsets.end.get() {
+            match cursor.next().await {
+                Ok(Some(record)) if record.offset.get() == expected => {}
+                // Corruption fails only this topic, when it is imported.
+                Err(error) if !error.is_corruption() => return Err(error),
+                _ => return Ok(true),
+            }
+        }
+    }
+    Ok(false)
 }
 
 /// Makes the records wait again that are due at `due_ms` or later.

@@ -4,6 +4,7 @@
 
 mod configs;
 mod group_state;
+mod losses;
 mod migration;
 mod replacement;
 mod safeguards;

@@ -223,6 +223,8 @@ fn topics_that_were_compacted_or_tiered_beyond_the_cut_are_replaced_and_keep_the
         topics.map(|topic| named(&report["topics"], topic)["replaced"].clone()),
         [true, true, false, false]
     );
+    assert_eq!(saved(east, &report, "tiered").len(), 21);
+    assert!(saved(east, &report, "compacted").len() >= 7, "each key has a newer value");
     for topic in topics {
         produce(west, topic, numbered(60..62));
         let described = east.describe(topic).unwrap();

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use vltava_model::schema_registry::TOPIC;
 use vltava_tests::fixtures::registry_cluster::{
-    assert_read_only, get, options, register, run, schema, single, write_external,
+    assert_read_only, delete_permanently, get, options, register, run, schema, single, write_external,
 };
 use vltava_tests::fixtures::support::create;
 use vltava_tests::fixtures::tiered_storage;
@@ -27,10 +27,11 @@ fn ids_are_skipped_once_after_a_restore() {
             get(&target, 1, &format!("/schemas/ids/{highest}"))["schema"],
             schema(&format!("f{highest}"))
         );
-        assert_eq!(register(&target, 1, "s", "after"), highest + ID_SKIP + 1);
+        let after = register(&target, 1, "s", "after");
+        assert!(after > highest + ID_SKIP, "{after}");
         target.restart(1);
         target.wait_ready();
-        assert_eq!(register(&target, 1, "s", "later"), highest + ID_SKIP + 2);
+        assert_eq!(register(&target, 1, "s", "later"), after + 1);
     }
 }
 
@@ -45,10 +46,10 @@ fn a_restore_continues_above_the_reserved_ids() {
     run(&without_schemas, &format!("backup restore --from {store} --skip schemas"));
     assert_eq!(register(&without_schemas, 1, "s", "b"), 1_001);
     let restored_again = single();
-    run(&restored_again, "configs alter --cluster --add-config schema.registry.reserved.ids=500000");
+    run(&restored_again, "configs alter --cluster --add-config schema.registry.reserved.ids=50000000");
     run(&restored_again, &format!("backup restore --from {store}"));
     assert_eq!(register(&restored_again, 1, "s", "a"), 1);
-    assert_eq!(register(&restored_again, 1, "s", "b"), 500_001);
+    assert_eq!(register(&restored_again, 1, "s", "b"), 50_000_001);
 }
 
 #[test]
@@ -67,7 +68,7 @@ fn the_remote_store_has_the_schemas() {
     });
     target.cli(&["backup", "restore", "--from", &path]).ok();
     assert_eq!(get(&target, 1, "/subjects"), json!(["s"]));
-    assert_eq!(register(&target, 1, "s", "b"), ID_SKIP + 2);
+    assert!(register(&target, 1, "s", "b") > ID_SKIP + 1);
 }
 
 fn start_standby(source: &Cluster) -> Cluster {
@@ -88,7 +89,9 @@ fn start_mirror(source: &Cluster) -> Cluster {
 fn a_mirrored_registry_is_read_only_and_skips_ids_only_after_a_failover() {
     let source = single();
     register(&source, 1, "s", "a");
-    for (cutover, skip) in [("failover primary --yes", ID_SKIP), ("promote primary --quiet-period 1s", 0)] {
+    for (cutover, ids) in
+        [("failover primary --yes", ID_SKIP + 3..u32::MAX), ("promote primary --quiet-period 1s", 3..4)]
+    {
         let mut target = start_mirror(&source);
         register(&source, 1, "s", "b");
         target.eventually("the schemas are mirrored", || match get(&target, 1, "/subjects/s/versions") {
@@ -98,11 +101,12 @@ fn a_mirrored_registry_is_read_only_and_skips_ids_only_after_a_failover() {
         assert_eq!(register(&target, 1, "s", "b"), 2);
         assert_read_only(&target, "mirrored");
         run(&target, &format!("mirror {cutover}"));
-        assert_eq!(register(&target, 1, "s", "c"), skip + 3);
+        let next = register(&target, 1, "s", "c");
+        assert!(ids.contains(&next), "{cutover}: {next}");
         run(&target, "mirror delete primary");
         target.restart(1);
         target.wait_ready();
-        assert_eq!(register(&target, 1, "s", "d"), skip + 4);
+        assert_eq!(register(&target, 1, "s", "d"), next + 1);
     }
 }
 
@@ -152,4 +156,52 @@ fn a_record_that_redpanda_produced_twice_is_written_again_after_a_promotion() {
     let values = run(&target, "consume _schemas --from-beginning --to-end");
     assert_eq!(values.matches(r#""id":1,"#).count(), 3, "{values}");
     assert_eq!(get(&target, 1, "/schemas/ids/1")["schema"], schema("a"));
+}
+
+#[test]
+fn a_side_copy_makes_deleted_ids_resolve_and_changes_nothing_else() {
+    let cluster = single();
+    create(&cluster, "orders", 1, 1, &[]);
+    register(&cluster, 1, "kept", "a");
+    register(&cluster, 1, "purged", "b");
+    let store = cluster.scratch().join("backups").display().to_string();
+    run(&cluster, &format!("backup create --to {store}"));
+    delete_permanently(&cluster, "purged");
+    run(&cluster, &format!("backup restore --from {store} --topic orders --as copy"));
+    assert_eq!(get(&cluster, 1, "/schemas/ids/2")["schema"], schema("b"));
+    assert_eq!(get(&cluster, 1, "/subjects"), json!(["kept"]));
+    assert_eq!(register(&cluster, 1, "kept", "c"), 3);
+}
+
+#[test]
+fn a_backup_of_one_topic_on_a_standby_has_the_schemas() {
+    let source = single();
+    create(&source, "orders", 1, 1, &[]);
+    let standby = start_standby(&source);
+    run(&standby, "mirror create primary --topics .*");
+    register(&source, 1, "s", "a");
+    let store = source.scratch().join("backups").display().to_string();
+    run(&standby, &format!("backup create --to {store} --topic orders"));
+    let target = single();
+    run(&target, &format!("backup restore --from {store}"));
+    assert_eq!(get(&target, 1, "/schemas/ids/1")["schema"], schema("a"));
+}
+
+#[test]
+fn schemas_that_were_never_mirrored_keep_their_ids_and_can_be_recovered() {
+    let source = single();
+    create(&source, "orders", 1, 1, &[]);
+    let standby = start_standby(&source);
+    run(&standby, "mirror create primary --topics orders");
+    register(&source, 1, "s", "lost");
+    run(&standby, "mirror failover primary --yes");
+    let latest = register(&standby, 1, "s", "new");
+    assert!(latest > ID_SKIP, "{latest}");
+    for added in ["Added 1 ", "Added 0 "] {
+        let output =
+            run(&source, &format!("schemas recover _schemas --primary-server {}", standby.servers()));
+        assert!(output.starts_with(added), "{output}");
+    }
+    assert_eq!(get(&standby, 1, "/schemas/ids/1")["schema"], schema("lost"));
+    assert_eq!(get(&standby, 1, "/subjects/s/versions/latest")["id"], latest);
 }

@@ -28,6 +28,7 @@ use super::lost_results;
 use crate::backup::import::import_batches;
 use crate::groups::requests;
 use crate::mirror_control::MirrorControl;
+use crate::mirror_control::view::partition_offset;
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 const READ_BYTES: usize = 1 << 20;

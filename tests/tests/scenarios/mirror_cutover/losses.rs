@@ -1,0 +1,107 @@
+//! A standby keeps what its source loses, and neither its backups nor a failover hide what it lacks.
+
+use serde_json::json;
+use vltava_tests::Cluster;
+use vltava_tests::fixtures::backups::{assert_fails, backup, directory, numbered, produce, records, report};
+use vltava_tests::fixtures::mirror_cutover::{
+    Sites, assert_warns, catch_up, json_of, named, run, wait_status,
+};
+use vltava_tests::fixtures::support::create;
+use vltava_tests::fixtures::tiered_storage::{self, TIERED, TOPIC, assert_records, wait_remote};
+use vltava_tests::fixtures::transactional_producer::{Producer, Protocol, wait_for_markers};
+
+fn wait_failed(west: &Cluster, topic: &str) {
+    wait_status(west, "east", "the copy to fail", |it| named(&it["topics"], topic)["state"] == "failed");
+}
+
+fn delete_in_both(east: &Cluster, west: &Cluster, before: usize, end: usize) {
+    run(east, &format!("topics delete-records {TOPIC} --partition 0 --before-offset {before} --yes")).ok();
+    west.eventually("the deletion to be copied", || {
+        let count = run(west, &format!("consume {TOPIC} --from-beginning --to-end")).out.lines().count();
+        (count == end - before).then_some(()).ok_or(count.to_string())
+    });
+}
+
+#[test]
+fn deletions_are_copied_but_the_loss_of_a_store_is_not() {
+    let (store, config) = tiered_storage::directory();
+    let mut sites = Sites::with_config(1, &format!("{config}\n"));
+    let Sites { east, west, .. } = &mut sites;
+    create(east, TOPIC, 1, 1, TIERED);
+    tiered_storage::produce(east, 0..100, 1);
+    run(west, "mirror create east --topics .*").ok();
+    catch_up(west, "east");
+    wait_remote(east, 100);
+    delete_in_both(east, west, 10, 100);
+
+    let cluster_id = json_of(east, "cluster describe")["cluster_id"].as_str().unwrap().to_owned();
+    east.kill(1);
+    std::fs::remove_dir_all(store.path().join(cluster_id)).unwrap();
+    east.spawn(1);
+    east.wait_ready();
+    run(east, &format!("store adopt {} --accept-data-loss", store.path().display())).ok();
+    wait_failed(west, TOPIC);
+    run(west, "mirror resume east").ok();
+    wait_failed(west, TOPIC);
+    assert_fails(run(west, "mirror resync east --yes"), 1, "last copy");
+    assert_records(west, 10..100);
+    let plan = json_of(west, "mirror failover east --dry-run");
+    assert!(plan["warnings"].to_string().contains("had failed"), "{plan}");
+    assert_eq!(plan["partitions"][0]["last_known_lag"], json!(null));
+
+    // This is the remedy that the failure names.
+    let (_backups, url) = directory();
+    assert_fails(backup(west, "create", &url, &[]), 1, "has failed");
+    backup(west, "create", &url, &["--allow-partial"]).ok();
+    run(west, &format!("mirror resync east --topic {TOPIC} --yes")).ok();
+    tiered_storage::produce(east, 100..120, 1);
+    catch_up(west, "east");
+    delete_in_both(east, west, 110, 120);
+    backup(west, "restore", &url, &["--allow-partial", "--topic", TOPIC, "--as", "saved"]).ok();
+    assert_eq!(records(west, "saved").len(), 90);
+}
+
+#[test]
+fn a_backup_of_a_standby_has_what_the_source_had_or_says_that_it_is_partial() {
+    let sites = Sites::start(1);
+    let Sites { east, west, .. } = &sites;
+    let (_store, url) = directory();
+    create(east, "out", 1, 1, &[]);
+    run(west, "mirror create east --topics .*").ok();
+    run(west, "mirror pause east --topic out").ok();
+    produce(east, "out", numbered(0..100));
+    assert_fails(backup(west, "create", &url, &["--timeout", "3s"]), 1, "out-0 is paused");
+    assert_ne!(report(west, "create", &url, &["--timeout", "3s", "--allow-partial"])["gaps"], json!([]));
+
+    run(west, "mirror resume east").ok();
+    create(east, "new", 1, 1, &[]);
+    produce(east, "new", numbered(0..5));
+    let complete = report(west, "create", &url, &[]);
+    assert_eq!(complete["gaps"], json!([]));
+    for topic in ["out", "new"] {
+        backup(west, "restore", &url, &["--topic", topic, "--as", &format!("{topic}-copy")]).ok();
+        assert_eq!(records(west, &format!("{topic}-copy")).len(), records(east, topic).len());
+    }
+
+    let mut producer = Producer::begin(east, Protocol::V2, "pipeline", "out");
+    producer.write(east, 1, "aborted");
+    producer.end(east, false);
+    wait_for_markers(east, "out");
+    let copied = report(west, "create", &url, &["--topic", "out"])["copied_bytes"].as_u64().unwrap();
+    assert!((1..500).contains(&copied), "an aborted transaction caused a copy of {copied} bytes");
+}
+
+#[test]
+fn a_mirror_that_has_failed_over_only_reports_the_topics_of_its_former_source() {
+    let sites = Sites::start(1);
+    let Sites { east, west, .. } = &sites;
+    create(east, "orders", 1, 1, &[]);
+    run(west, "mirror create east --topics .*").ok();
+    assert_warns(run(west, "mirror failover east --yes"), "may be past input");
+    create(east, "late", 1, 1, &[]);
+    wait_status(west, "east", "the new topic to be reported", |it| {
+        it["warnings"].to_string().contains("topic late")
+    });
+    assert!(!run(west, "topics list").ok().contains("late"));
+    run(west, "mirror delete east").ok();
+}
