@@ -32,7 +32,7 @@ fn pruning_retention_and_deletion_free_space_in_a_full_store() {
     };
 
     disk.fill();
-    assert_fails(backup(&cluster, "create", &url, &["--timeout", "2s"]), 1, "No space left");
+    assert_fails(backup(&cluster, "create", &url, &["--timeout", "2s"]), 5, "No space left");
     backup(&cluster, "prune", &url, &["--keep", "1"]).ok();
     wait_for_space(&cluster);
 

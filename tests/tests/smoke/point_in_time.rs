@@ -41,7 +41,7 @@ fn progress_whose_results_are_cut_off_is_taken_back() {
 
     let new = single("");
     // A delivery cannot be repeated once its scheduled record is gone.
-    old.cli(&["topics", "delete-records", LATER, "--partition", "0", "--before-offset", "2", "--yes"]).ok();
+    old.cli(&["topics", "delete-records", LATER, "--partition", "0", "--before-offset", "2"]).ok();
     backup(&old, "create", &url, &[]).ok();
     let partial = backup(&new, "restore", &url, &["--until", &until, "--backup", "3", "--dry-run"]);
     assert_fails(partial, 1, "deliveries to reminders are cut off");

@@ -15,7 +15,7 @@ fn wait_failed(west: &Cluster, topic: &str) {
 }
 
 fn delete_in_both(east: &Cluster, west: &Cluster, before: usize, end: usize) {
-    run(east, &format!("topics delete-records {TOPIC} --partition 0 --before-offset {before} --yes")).ok();
+    run(east, &format!("topics delete-records {TOPIC} --partition 0 --before-offset {before}")).ok();
     west.eventually("the deletion to be copied", || {
         let count = run(west, &format!("consume {TOPIC} --from-beginning --to-end")).out.lines().count();
         (count == end - before).then_some(()).ok_or(count.to_string())
