@@ -23,6 +23,7 @@ from programs import HERE, TARGET, Program, equal, soon, suite, tell
 from slow_link import SlowLink
 
 COMMIT_SECONDS = 30
+START_INTERVAL_SECONDS = 3
 # More than twice the 60 s after which proxies end streams by default.
 OBSERVED_SECONDS = int(os.environ.get("PROXIES_SECONDS", "130"))
 BACKLOG_RECORDS = 3000
@@ -100,7 +101,12 @@ class Run:
             route: Client.start(deployment, route, f"{route}-publisher", PACES[0], "publish", "orders")
             for route in routes
         }
-        self.subscribers = [self.subscribe(route, pace) for pace in PACES for route in routes]
+        self.subscribers: list[Subscriber] = []
+        # Starting all at once can overload a small machine until the proxies' health checks time out.
+        for pace in reversed(PACES):
+            self.subscribers += [self.subscribe(route, pace) for route in routes]
+            time.sleep(START_INTERVAL_SECONDS)
+            self.sample_commits()
 
     def subscribe(self, route: str, pace: Pace) -> Subscriber:
         group = f"{route}-{pace.name}"
