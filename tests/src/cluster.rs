@@ -21,7 +21,7 @@ mod slots;
 mod view;
 
 pub use options::{Clocks, ClusterOptions, Network};
-pub use rest::{RestResponse, rest_call};
+pub use rest::{RestResponse, rest_call, rest_call_at};
 pub use vltava_cluster::{Role, http_get};
 
 /// Generous, because machines that run tests are slow.

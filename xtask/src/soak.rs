@@ -22,14 +22,14 @@ const CHAOS_MODES: [&str; 12] = [
     "--bit-flips",
     "--backups",
     "--clients --combined --extra-faults --network proxy",
-    "--tiers",
+    "--tiers --registry",
     "--clients librdkafka --extra-faults --network proxy",
     "--secured",
     "--clients --combined --extra-faults",
     "--zones --zone-delay-ms 0",
     "--clients java,franz-go --extra-faults --rate 1000",
     "--combined --extra-faults",
-    "--no-operator --combined",
+    "--no-operator --combined --registry",
     "--no-operator --zones --zone-delay-ms 0",
 ];
 const CHAOS_MINUTES_MIN: f64 = 0.5;

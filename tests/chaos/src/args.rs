@@ -40,6 +40,7 @@ Examples:
   cargo xtask chaos --zones                         in three zones, with follower reads
   cargo xtask chaos --no-operator                   the cluster has to repair itself
   cargo xtask chaos --backups                       with backups and restores
+  cargo xtask chaos --registry                      with registrations and deletions of schemas
   cargo xtask chaos --clients --combined --extra-faults --network proxy
   cargo xtask chaos --seed 7 --plan                 only print the plan of faults";
 
@@ -109,6 +110,9 @@ pub struct Args {
     /// Take backups during the faults, restore them into fresh clusters, and check that no work is skipped there
     #[arg(long)]
     pub backups: bool,
+    /// Register and delete schemas during the faults, and check their versions and ids
+    #[arg(long, conflicts_with = "secured")]
+    pub registry: bool,
     /// Spread the nodes over three zones, add zone faults, and let consumers read from followers
     #[arg(long)]
     pub zones: bool,
@@ -277,6 +281,9 @@ impl Args {
         }
         if self.secured {
             line.push_str(" --secured");
+        }
+        if self.registry {
+            line.push_str(" --registry");
         }
         if self.backups {
             line.push_str(" --backups");

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus};
 use std::time::Duration;
@@ -47,6 +48,7 @@ pub struct ClusterOptions {
     pub is_secured: bool,
     pub has_tiers: bool,
     pub has_zones: bool,
+    pub has_registry: bool,
     /// The program that starts the remote store, unless that is a directory.
     pub s3_server: Option<PathBuf>,
 }
@@ -147,6 +149,13 @@ impl Cluster {
         }
         if node.has_role(Role::Broker) {
             listeners.extend([listener("GRPC", addresses.grpc), listener("KAFKA", addresses.kafka)]);
+            if self.options.has_registry {
+                listeners.push(Listener {
+                    name: "SCHEMA_REGISTRY",
+                    address: addresses.registry,
+                    advertised: None,
+                });
+            }
         }
         listeners.push(Listener { name: "HTTP", address: addresses.http, advertised: None });
         let controllers = self.ids(Role::Controller).into_iter();
@@ -208,6 +217,11 @@ impl Cluster {
             advertised.join(",")
         };
         Servers { grpc: advertised(|of| of.grpc.1), kafka: advertised(|of| of.kafka.1) }
+    }
+
+    pub fn registries(&self) -> Vec<SocketAddr> {
+        let addresses = self.ids(Role::Broker).into_iter().map(|id| self.net.addresses(id).registry);
+        addresses.map(|address| address.parse().expect("nodes have IP addresses")).collect()
     }
 
     /// Does nothing if the node is running or lost.

@@ -19,6 +19,7 @@
 //! | `clients` | client libraries as the load |
 //! | `routine` | an operator's routine work instead of faults, which no application may notice |
 //! | `backups` | backups during the faults, and their restores |
+//! | `registry` | registrations and deletions of schemas during the faults |
 //! | `final_checks` | healing, recovery, the final read, comparing the disks |
 //! | `run_log`, `summary` | the history, the log and the violations; the final report |
 
@@ -35,6 +36,7 @@ mod load;
 mod nemesis;
 mod net;
 mod plan;
+mod registry;
 mod routine;
 mod run_dir;
 mod run_log;
@@ -72,6 +74,7 @@ use load::{Load, LoadOptions};
 use nemesis::{FaultStats, Nemesis};
 use net::{Namespaces, NetworkBackend, Proxies};
 use plan::PlannedFault;
+use registry::RegistryLoad;
 use run_dir::RunDir;
 use run_log::RunLog;
 use summary::Summary;
@@ -211,6 +214,7 @@ fn run(args: &Args, seed: u64) -> Fallible<RunOutcome> {
         is_secured: args.secured,
         has_tiers: args.tiers,
         has_zones: args.zones,
+        has_registry: args.registry,
         s3_server: args.s3_server.clone(),
     };
     let mut backend = network_backend(args, (1..=cluster_options.roles.len() as u32).collect(), &runtime)?;
@@ -340,6 +344,8 @@ impl Run<'_> {
         };
         let load = self.runtime.block_on(Load::start(options.clone(), self.run_log.clone()))?;
         let backup_load = self.args.backups.then(|| self.start_backups(&options, history)).transpose()?;
+        let registry_load =
+            self.args.registry.then(|| RegistryLoad::start(testbed.cluster.registries(), self.seed));
         self.run_log.log("the load has started");
         let start = Instant::now();
         let end = start + self.args.span();
@@ -358,6 +364,9 @@ impl Run<'_> {
             }
         }
         load.print_library_progress();
+        if let Some(load) = registry_load {
+            println!("{}", load.finish(&self.run_log));
+        }
         let backups = backup_load.map(|load| load.finish(&self.run_log));
         let comparison = final_checks::verify(testbed, load, &options, &self.run_log, self.runtime)?;
         if let Some(backups) = backups {

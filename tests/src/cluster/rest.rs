@@ -1,7 +1,8 @@
 //! Calls of the schema registry's REST API, without TLS or login.
 
 use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::time::Duration;
 
 use serde_json::Value;
 
@@ -22,18 +23,31 @@ impl Cluster {
 
 /// Sends no body for `Value::Null`. Fails unless the response is JSON.
 pub fn rest_call(port: u16, method: &str, path: &str, body: &Value) -> Result<RestResponse, String> {
+    rest_call_at((Ipv4Addr::LOCALHOST, port).into(), READY, method, path, body)
+}
+
+/// Like [`rest_call`]. The timeout applies to connecting, and to each read.
+pub fn rest_call_at(
+    address: SocketAddr,
+    timeout: Duration,
+    method: &str,
+    path: &str,
+    body: &Value,
+) -> Result<RestResponse, String> {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let request = format!(
-        "{method} {path} HTTP/1.0\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+        "{method} {path} HTTP/1.0\r\nHost: {}\r\nContent-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
+        address.ip(),
         body.len()
     );
-    let response = exchange(port, &request).map_err(|error| format!("{method} {path}: {error}"))?;
+    let response =
+        exchange(address, timeout, &request).map_err(|error| format!("{method} {path}: {error}"))?;
     parse(&response).ok_or_else(|| format!("{method} {path}: the response is {response:?}"))
 }
 
-fn exchange(port: u16, request: &str) -> io::Result<String> {
-    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(READY))?;
+fn exchange(address: SocketAddr, timeout: Duration, request: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect_timeout(&address, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
     stream.write_all(request.as_bytes())?;
     let mut response = String::new();
     stream.read_to_string(&mut response)?;

@@ -67,6 +67,8 @@ pub struct Addresses {
     pub controller: (String, String),
     /// Used only by this program.
     pub http: String,
+    /// Has no proxy, so only namespaces can cut it off from clients.
+    pub registry: String,
 }
 
 pub trait NetworkBackend: Send {
@@ -156,7 +158,13 @@ mod tests {
         }
         fn addresses(&self, _: u32) -> Addresses {
             let none = || (String::new(), String::new());
-            Addresses { grpc: none(), kafka: none(), controller: none(), http: String::new() }
+            Addresses {
+                grpc: none(),
+                kafka: none(),
+                controller: none(),
+                http: String::new(),
+                registry: String::new(),
+            }
         }
         fn command(&self, _: u32, program: &Path) -> Command {
             Command::new(program)

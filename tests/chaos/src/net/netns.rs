@@ -137,7 +137,13 @@ impl NetworkBackend for Namespaces {
     fn addresses(&self, node: u32) -> Addresses {
         let at = |port: u16| format!("{}:{port}", address(Endpoint::Node(node)));
         let both = |port| (at(port), at(port));
-        Addresses { grpc: both(7092), kafka: both(9092), controller: both(7093), http: at(8092) }
+        Addresses {
+            grpc: both(7092),
+            kafka: both(9092),
+            controller: both(7093),
+            http: at(8092),
+            registry: at(8081),
+        }
     }
 
     fn clients_host(&self) -> String {

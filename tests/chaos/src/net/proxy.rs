@@ -108,6 +108,7 @@ impl Proxies {
                 kafka: pair(Traffic::KafkaClients)?,
                 controller: pair(Traffic::ToControllers)?,
                 http: local(free_port()),
+                registry: local(free_port()),
             };
             addresses.insert(node, addresses_of);
         }
