@@ -142,6 +142,7 @@ mod moves;
 mod network_failures;
 mod null_lists;
 mod object_stores;
+mod own_bucket;
 mod paused_consumers;
 mod pauses;
 mod pipes;

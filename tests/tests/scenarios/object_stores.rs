@@ -1,6 +1,7 @@
 //! Stores that hang, break connections, or implement S3 differently.
 
 use vltava_tests::cli::{self, CommandOutput};
+use vltava_tests::fixtures::backups::{any_store, records, report};
 use vltava_tests::fixtures::scheduled_delivery::{eventually, single};
 use vltava_tests::fixtures::support::create;
 use vltava_tests::fixtures::tiered_storage::{ENABLE, QUICK, TOPIC};
@@ -80,6 +81,19 @@ fn a_failed_part_is_retried_alone_and_a_broken_download_is_resumed() {
     assert_eq!(server.multipart_uploads(), 1);
     server.set_fault(Some(S3Fault::BrokenDownloads));
     backup(&cluster, &server, "verify", &["--timeout", "5s"]).ok();
+}
+
+#[test]
+fn a_multipart_backup_is_restored_after_its_predecessor_is_pruned() {
+    let (_dir, url) = any_store();
+    let cluster = cluster_with_megabytes(10);
+    for _ in 0..2 {
+        report(&cluster, "create", &url, &["--full"]);
+    }
+    let pruned = report(&cluster, "prune", &url, &["--keep", "1"]);
+    assert!(pruned["freed_bytes"].as_u64() > Some(8 << 20), "{pruned}");
+    report(&cluster, "restore", &url, &["--topic", TOPIC, "--as", "copy"]);
+    assert!(records(&cluster, "copy") == records(&cluster, TOPIC), "the copy differs");
 }
 
 #[test]
