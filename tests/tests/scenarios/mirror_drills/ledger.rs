@@ -18,7 +18,7 @@ pub struct Entry {
     pub is_superseded: bool,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Ledger {
     entries: Vec<Entry>,
 }
@@ -28,8 +28,16 @@ impl Ledger {
         self.entries.extend(entries);
     }
 
+    pub fn retain(&mut self, is_kept: impl FnMut(&Entry) -> bool) {
+        self.entries.retain(is_kept);
+    }
+
+    pub fn entries(&self, topic: &str) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(move |entry| entry.topic == topic)
+    }
+
     pub fn values(&self, topic: &str) -> impl Iterator<Item = &String> {
-        self.entries.iter().filter(move |entry| entry.topic == topic).map(|entry| &entry.value)
+        self.entries(topic).map(|entry| &entry.value)
     }
 
     pub fn allow_compaction(&mut self, topic: &str) {
@@ -55,17 +63,36 @@ impl Ledger {
     /// Asserts that each record is at its acknowledged offset, and that no refused, aborted or lost one is visible.
     #[track_caller]
     pub fn assert_stored(&self, cluster: &Cluster, topic: &str) {
+        let unexpected =
+            self.assert_included(topic, &records(cluster, topic), |entry, value| *value == entry.value);
+        assert!(unexpected.is_empty(), "{topic} has unexpected records: {unexpected:?}");
+    }
+
+    /// Asserts that `records` has each of the topic's entries at its offset, and returns the other records.
+    #[track_caller]
+    pub fn assert_included(
+        &self,
+        topic: &str,
+        records: &[Value],
+        is_intact: impl Fn(&Entry, &Value) -> bool,
+    ) -> Vec<Value> {
         let mut stored = BTreeMap::new();
-        for record in records(cluster, topic) {
+        for record in records {
             stored.insert((record["partition"].as_i64(), record["offset"].as_u64()), record);
         }
-        for entry in self.entries.iter().filter(|entry| entry.topic == topic) {
+        for entry in self.entries(topic) {
             match stored.remove(&(Some(entry.partition.into()), Some(entry.offset))) {
-                Some(record) => assert_eq!(record["value"], entry.value, "{entry:?} was replaced"),
+                Some(record) => assert!(is_intact(entry, &record["value"]), "{entry:?} is read as {record}"),
                 None => assert!(entry.is_superseded, "{entry:?} is missing"),
             }
         }
-        assert!(stored.is_empty(), "{topic} has unexpected records: {stored:?}");
+        stored.into_values().cloned().collect()
+    }
+}
+
+impl From<Vec<Entry>> for Ledger {
+    fn from(entries: Vec<Entry>) -> Self {
+        Self { entries }
     }
 }
 

@@ -2,6 +2,7 @@
 //! have kept its promise. `VLTAVA_SEED` repeats the order of the steps, and `VLTAVA_ROUNDS` makes the series longer.
 
 mod ledger;
+mod recovery;
 mod workload;
 mod writers;
 

@@ -31,6 +31,16 @@ pub struct IdempotentWriter {
 
 impl IdempotentWriter {
     pub fn write(&mut self, cluster: &Cluster, entry: Entry, headers: &[RecordHeader]) -> Option<Entry> {
+        self.write_encoded(cluster, entry.clone(), entry.value.as_bytes(), headers)
+    }
+
+    pub fn write_encoded(
+        &mut self,
+        cluster: &Cluster,
+        entry: Entry,
+        value: &[u8],
+        headers: &[RecordHeader],
+    ) -> Option<Entry> {
         let id = *self.id.get_or_insert_with(|| {
             let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
             let response = ask(cluster, || Ok(1), 4, &request, |response| response.error_code);
@@ -42,9 +52,7 @@ impl IdempotentWriter {
             ProducerStamp { id, epoch: ProducerEpoch::new(0), base_sequence: Sequence::new(*sequence) };
         *sequence += 1;
         let mut batch = BatchBuilder::new(Compression::None).producer(stamp);
-        batch
-            .append(now_ms(), Some(entry.key.as_bytes()), Some(entry.value.as_bytes()), headers)
-            .expect("it is small");
+        batch.append(now_ms(), Some(entry.key.as_bytes()), Some(value), headers).expect("it is small");
         let request = requests::produce(entry.topic, [0; 16], entry.partition, batch.build());
         let acknowledged = send(cluster, &request, entry);
         if acknowledged.is_none() {
