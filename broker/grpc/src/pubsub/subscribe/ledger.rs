@@ -272,7 +272,7 @@ impl DeliveryLedger {
     pub fn take_actions(&mut self, now: Instant) -> Vec<Action> {
         let finished = self.revoked.extract_if(.., |partition| {
             self.partitions[partition].unacknowledged.is_empty()
-                || !seeded(SeededBug::ReleasesUnfinishedPartition)
+                || seeded(SeededBug::ReleasesUnfinishedPartition)
         });
         let finished: Vec<_> = finished.collect();
         if finished.is_empty() && self.commit_due().is_none_or(|due| now < due) {
