@@ -156,8 +156,8 @@ fn check_applied(report: &StoreReport) -> CliResult {
         return Ok(());
     }
     Err(CliError::failed(
-        "nothing was changed, because data would be lost: fix the cause, or add --accept-data-loss. If a standby \
-         mirrors this cluster, back it up first, because it may have the last copy of these records",
+        "nothing was changed, because data would be lost: fix the cause, or add --accept-data-loss. A standby \
+         or an earlier backup may have the last copy of these records: keep it where `vltava backup prune` does not run",
     ))
 }
 

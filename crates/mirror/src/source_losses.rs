@@ -13,8 +13,8 @@ pub struct SourceLosses(BTreeMap<TopicPartition, u64>);
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the source has lost records below offset {end} of partition {partition}, so this may be their last copy: keep it \
-     with `vltava mirror failover`, or save it with `vltava backup create --allow-partial` and then replace it with \
-     `vltava mirror resync --topic`"
+     with `vltava mirror failover`, or save it with `vltava backup create --allow-partial` at a new address and then \
+     replace it with `vltava mirror resync --topic`"
 )]
 pub struct LastCopy {
     partition: u32,

@@ -318,7 +318,11 @@ fn copy_access(source: &Cluster, target: &Cluster, file: &str) {
 fn assert_no_secrets(cluster: &Cluster) {
     let exports = cluster.scratch().join("exports");
     fs::create_dir(&exports).expect("the directory is new");
-    run(cluster, &format!("backup create --with-passwords --to {}", exports.display())).ok();
+    run(
+        cluster,
+        &format!("backup create --with-passwords --allow-partial --timeout 5s --to {}", exports.display()),
+    )
+    .ok();
     run(cluster, &format!("support-bundle --file {}/bundle.tar.gz", exports.display())).ok();
     assert!(
         Command::new("gunzip").arg(exports.join("bundle.tar.gz")).status().expect("gunzip runs").success()

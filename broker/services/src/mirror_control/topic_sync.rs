@@ -32,7 +32,8 @@ const SCHEMA_ADVICE: &str = "a registry in this cluster would resolve their sche
                              to the mirror's --topics, unless clients keep using the source's registry";
 
 const LEFT_AT_FORMER_PRIMARY: &str = "the source has a topic of this name that is not copied, because the mirror has failed \
-                                      over: run `vltava mirror resync` at the source, which says how to keep its records";
+                                      over: save its records before you retire the source, or follow it again with \
+                                      `vltava mirror resync --topic`, which replaces a topic of that name here";
 
 pub(super) struct TopicSync<'a> {
     control: &'a MirrorControl,

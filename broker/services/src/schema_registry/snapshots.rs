@@ -86,7 +86,7 @@ impl Import {
         let state = &registry.state;
         let backup = Arc::new(self.backup);
         let current = schema_log::catch_up(state, Freshness::Confirmed, LOAD_TIMEOUT).await?;
-        let records = match writer::merge(current.clone(), backup.clone()).await {
+        let records = match writer::merge(state, current.clone(), backup.clone()).await {
             Ok(records) => records,
             Err(error) => return Ok(conflict(error.message)),
         };

@@ -82,7 +82,7 @@ impl<'a> Writer<'a> {
                 self.registry.api()?.planner.plan(&current, &command, state.clock.now_ms()).await
             }
             Change::Merge(backup) => {
-                merge(current, backup).await.map(|records| Plan { records, response: Bytes::new() })
+                merge(state, current, backup).await.map(|records| Plan { records, response: Bytes::new() })
             }
             Change::Takeover => Ok(Plan { records: current.rewrite_records(&[]), response: Bytes::new() }),
         };
@@ -133,8 +133,13 @@ impl<'a> Writer<'a> {
 }
 
 /// The records that add a backup to the registry.
-pub async fn merge(current: Arc<Registry>, backup: Arc<Registry>) -> Result<Vec<Record>, Error> {
-    let skip = backup.choose_skip(rand::random());
+pub async fn merge(
+    state: &BrokerState,
+    current: Arc<Registry>,
+    backup: Arc<Registry>,
+) -> Result<Vec<Record>, Error> {
+    // A mirrored registry assigns no ids, so a backup that it already contains needs no change.
+    let skip = if topic::check_writable(state).is_ok() { backup.choose_skip(rand::random()) } else { 0 };
     let merged = vltava_threads::offload(move || current.merge(&backup, skip));
     vltava_threads::joined(merged).await
 }

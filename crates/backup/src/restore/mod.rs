@@ -33,7 +33,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use vltava_client::Admin;
-use vltava_model::ClusterId;
+use vltava_model::{ClusterId, schema_registry};
 use vltava_proto::v1::{CatalogGroup, ConfigResource, ImportScheduleRequest, TopicDescription};
 use vltava_remote_log::Store;
 
@@ -178,6 +178,13 @@ pub async fn restore(
         settings: missing.report(),
         notes,
     };
+    if report.schema_versions > 0 && existing.iter().any(|topic| topic.name == schema_registry::TOPIC) {
+        report.notes.push(
+            "schema versions are restored as soft-deleted for subjects that exist here, and for a copy next to its \
+             original: register a schema again to make it live"
+                .to_owned(),
+        );
+    }
     let mut targets = Box::pin(targets::open(job, admin, &source, &planned, options, &mut report)).await?;
     let mut cuts = Vec::new();
     if let Some(until_ms) = options.until_ms {

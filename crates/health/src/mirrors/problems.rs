@@ -60,6 +60,7 @@ fn with_remedy(report: &MirrorProblem, what: String) -> Problem {
             "check the source, and its properties file on each broker; the mirror retries".to_owned(),
         ),
         Kind::Failed => {
+            let resync = CommandLine::new("mirror resync").operand(&report.mirror).option("--topic", &report.topic);
             ("mirror-failed", format!("repair the source and run `{resume}`, or copy again with `{resync}`"))
         }
         Kind::NotCopied => (

@@ -41,8 +41,13 @@ pub fn removed_schemas_advice(plans: &[MirrorTopicChange]) -> Option<String> {
         return Some(schema_advice(&plan.surplus_topic));
     }
     let undeleted = format!("{}-surplus", plan.name);
-    (plan.is_replaced && !plan.ends.is_empty())
-        .then(|| format!("{}, after you have undeleted that topic", schema_advice(&undeleted)))
+    (plan.is_replaced && !plan.ends.is_empty()).then(|| {
+        format!(
+            "{}, after `vltava topics undelete {} --as {undeleted}`",
+            schema_advice(&undeleted),
+            plan.name
+        )
+    })
 }
 
 /// The name depends only on the surplus, so a repeated command continues in the same topic.

@@ -34,8 +34,8 @@ impl Registry {
     }
 
     /// Adds the versions that `backup` has and this registry lacks, and reserves `skip` ids after the backup's
-    /// highest unless this registry already continues it. Configs, modes and live versions are added only where this
-    /// registry has no schemas. Merging again changes nothing.
+    /// highest. Configs, modes and live versions are added only where this registry has no schemas. Merging again
+    /// changes nothing.
     ///
     /// The caller writes each subject's versions atomically ([`Record::is_of_same_subject`]). After an interruption, the
     /// rest would otherwise be added to a subject that seems to be in use.
@@ -52,11 +52,12 @@ impl Registry {
                 conflicts.count() + 1
             )));
         }
-        let skip = if self.continues(backup) { 0 } else { skip };
+        let skip = if self.continues(backup) { skip.min(ID_SKIP) } else { skip };
         Ok(self.complete(self.missing_records(backup, skip)))
     }
 
-    /// Whether this is the backup's own registry, or a copy that has its own range of ids already.
+    /// Whether this is the backup's own registry, or a copy that has its own range of ids already. It needs no random
+    /// range, but still skips the minimum, because it may have been rolled back to a disk snapshot.
     fn continues(&self, backup: &Self) -> bool {
         let mut versions = backup.subjects.values().flat_map(|versions| versions.iter());
         self.raise_highest_ids(backup, 0).is_empty()
@@ -69,7 +70,8 @@ impl Registry {
         if self.schema(subject.context(), *id).is_some_and(|own| !own.is_equivalent(schema)) {
             return Some(format!("the id {id} of subject {name:?} belongs to another schema here"));
         }
-        if let Some(own) = self.version(subject, *number).filter(|own| own.id != *id)
+        if let Some(own) =
+            self.version(subject, *number).filter(|own| own.id != *id && !own.schema.is_equivalent(schema))
             && backup.referrers(version).next().is_some()
         {
             return Some(format!(

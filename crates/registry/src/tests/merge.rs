@@ -59,6 +59,12 @@ fn a_restore_refuses_conflicting_ids_and_referenced_versions() {
     backup.append(backup.registry.register(referrer).unwrap().records);
     let error = target.registry.merge(&backup.registry, 0).unwrap_err();
     assert!(error.message.contains("the id 1 in the backup and 51 here"), "{error}");
+
+    // Producers register the same schema again after a failover, so the reference keeps its meaning.
+    let mut target = Log::of(Registry::default().skip_ids(50));
+    target.register("live", "live").unwrap();
+    target.append(target.registry.merge(&backup.registry, 0).unwrap());
+    assert!(target.registry.has_id("live", 1) && target.registry.has_id("referrer", 4));
 }
 
 #[test]
@@ -95,7 +101,7 @@ fn ids_do_not_wrap_around() {
 }
 
 #[test]
-fn a_restore_into_the_original_changes_neither_its_live_versions_nor_its_next_id() {
+fn a_restore_into_the_original_keeps_its_live_versions_and_skips_the_minimum() {
     let mut log = Log::default();
     log.register("other", "x").unwrap();
     for text in ["first", "bad", "worse"] {
@@ -104,10 +110,10 @@ fn a_restore_into_the_original_changes_neither_its_live_versions_nor_its_next_id
     let backup = log.registry.clone();
     log.purge("s");
     log.register("s", "corrected").unwrap();
-    log.append(log.registry.merge(&backup, 100).unwrap());
+    log.append(log.registry.merge(&backup, 7 * crate::ID_SKIP).unwrap());
     assert_eq!(log.numbers("s", Visibility::Live), [1]);
     assert!((2..=5).all(|id| log.registry.has_id("s", id)));
-    assert_eq!(log.register("s", "next").unwrap().id, 6);
+    assert_eq!(log.register("s", "next").unwrap().id, crate::ID_SKIP + 5);
 }
 
 #[test]

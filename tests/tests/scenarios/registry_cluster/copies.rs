@@ -159,7 +159,7 @@ fn a_record_that_redpanda_produced_twice_is_written_again_after_a_promotion() {
 }
 
 #[test]
-fn a_side_copy_makes_deleted_ids_resolve_and_changes_nothing_else() {
+fn a_side_copy_makes_deleted_ids_resolve_and_revives_no_subject() {
     let cluster = single();
     create(&cluster, "orders", 1, 1, &[]);
     register(&cluster, 1, "kept", "a");
@@ -170,7 +170,7 @@ fn a_side_copy_makes_deleted_ids_resolve_and_changes_nothing_else() {
     run(&cluster, &format!("backup restore --from {store} --topic orders --as copy"));
     assert_eq!(get(&cluster, 1, "/schemas/ids/2")["schema"], schema("b"));
     assert_eq!(get(&cluster, 1, "/subjects"), json!(["kept"]));
-    assert_eq!(register(&cluster, 1, "kept", "c"), 3);
+    assert_eq!(register(&cluster, 1, "kept", "c"), ID_SKIP + 3);
 }
 
 #[test]
@@ -182,6 +182,7 @@ fn a_backup_of_one_topic_on_a_standby_has_the_schemas() {
     register(&source, 1, "s", "a");
     let store = source.scratch().join("backups").display().to_string();
     run(&standby, &format!("backup create --to {store} --topic orders"));
+    run(&standby, &format!("backup restore --from {store} --topic orders --as copy"));
     let target = single();
     run(&target, &format!("backup restore --from {store}"));
     assert_eq!(get(&target, 1, "/schemas/ids/1")["schema"], schema("a"));

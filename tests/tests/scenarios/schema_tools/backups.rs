@@ -36,12 +36,12 @@ fn a_restore_merges_schemas_skips_ids_and_refuses_conflicts() {
     let empty = contents(&new);
     assert_eq!(report(&new, &format!("{restore} --dry-run"))["schema_versions"], 2);
     assert_eq!(contents(&new), empty);
-    assert_output(run(&new, &restore, ""), 0, &["2 schema versions", "create a new backup"]);
+    assert_output(run(&new, &restore, ""), 0, &["2 schema versions"]);
     assert_eq!(contents(&new), contents(&old));
     assert_eq!(report(&new, "schemas config")["compatibility"], "FULL");
     assert_output(run(&new, "find orders --json id=7", ""), 0, &[r#"{"id":7}"#]);
     assert_eq!(report(&new, &restore)["schema_versions"], 0);
-    assert_eq!(register(&new, "later", "\"long\""), highest + 100_001);
+    assert!(register(&new, "later", "\"long\"") > highest + 100_000);
     new.assert_healthy();
     drop(new);
 
@@ -81,6 +81,6 @@ fn a_partial_backup_without_schemas_is_restored_with_those_of_another() {
     let new = single();
     let restore = format!("backup restore --from {store} --allow-partial");
     assert_output(run(&new, &restore, ""), 0, &["schemas come from backup 1"]);
-    assert_eq!(register(&new, "other", "\"long\""), id + 100_001);
+    assert!(register(&new, "other", "\"long\"") > id + 100_000);
     assert_output(run(&new, "find orders --json id=7", ""), 0, &[r#"{"id":7}"#]);
 }
