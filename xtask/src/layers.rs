@@ -63,7 +63,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("broker/grpc", &["broker-services", "broker-core", "broker-testing"]),
     ("broker", &["broker-grpc", "broker-kafka", "broker-services", "broker-core"]),
     ("client", &["client-config", "transport", "proto", "model"]),
-    ("crates/backup", &["client", "mirror", "remote-log", "commitlog", "proto", "model"]),
+    ("crates/backup", &["client", "mirror", "registry", "remote-log", "commitlog", "proto", "model"]),
     ("crates/migration", &["kafka-client", "mirror", "registry", "schedule", "metadata", "proto", "model"]),
     ("crates/deploy", &["transport"]),
     ("crates/search", &["client", "schemas", "filter", "proto", "model"]),
