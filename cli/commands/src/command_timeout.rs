@@ -139,7 +139,8 @@ mod tests {
         let store_only = ["backup list", "backup verify", "backup prune"];
         commands.retain(|command| !store_only.iter().any(|it| command.starts_with(it)));
         // These need the file or the context of a second cluster.
-        let two_clusters = ["mirror check", "mirror verify", "mirror sync-access", "mirror reverse"];
+        let two_clusters =
+            ["mirror check", "mirror verify", "mirror sync-access", "mirror reverse", "schemas recover"];
         commands.retain(|command| !two_clusters.iter().any(|it| command.contains(it)));
         // A test must not contact a real bucket or registry.
         let store = tempfile::tempdir().unwrap();

@@ -13,7 +13,7 @@ use crate::primary_args::{PrimaryArgs, at_primary};
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Examples:
-  vltava --context east schemas recover _schemas-surplus-5f3a09c1 --primary-context west
+  vltava schemas recover _schemas-surplus-5f3a09c1 --primary-server west1:7092
 
 Run it on a former primary when `vltava mirror resync` advises it. The versions arrive soft-deleted: records with their ids \
 can be decoded, and no subject gets another latest version. Repeating the command changes nothing.")]
@@ -35,11 +35,10 @@ struct RecoveryReport {
 }
 
 pub async fn run(args: RecoverArgs, context: &Context) -> CliResult {
-    let primary = client::admin(&args.primary.context(context)?)?;
     let local = client::admin(context)?;
-    if primary.known_brokers().await.map_err(at_primary)?.cluster_id
-        == local.known_brokers().await?.cluster_id
-    {
+    let local_id = local.known_brokers().await?.cluster_id;
+    let primary = client::admin(&args.primary.context(context)?)?;
+    if primary.known_brokers().await.map_err(at_primary)?.cluster_id == local_id {
         return Err(CliError::usage(
             "the primary is this cluster itself: name the cluster that has taken over",
         ));
