@@ -205,3 +205,23 @@ fn overdue_deliveries_skipped_records_and_offline_partitions_are_reported() {
         "{log}"
     );
 }
+
+#[test]
+fn a_slow_subscriber_gets_its_partitions_in_turn() {
+    let cluster = with_backlog(&[], "1,1,1", 5000);
+    let api = Api::new(cluster.node(1).grpc);
+    let handled = RefCell::new(Vec::new());
+    complete(&api, async {
+        let mut subscription = open(&api, join()).await?;
+        while BTreeSet::from_iter(handled.borrow().iter().map(|(partition, _)| *partition)).len() < 3 {
+            handle_next(&mut subscription, &handled).await?;
+        }
+        Ok(())
+    });
+    let mut next = [0; 3];
+    for (partition, offset) in handled.into_inner() {
+        assert_eq!(offset, next[partition as usize]);
+        next[partition as usize] += 1;
+    }
+    assert!(next.iter().all(|count| *count < 450), "{next:?}");
+}

@@ -24,6 +24,9 @@ const HOLD_TIME: Duration = Duration::from_secs(5);
 /// The same while memory is short.
 const SHORT_HOLD_TIME: Duration = Duration::from_millis(100);
 
+/// A slow subscriber can need minutes for one chunk. After this time, its other partitions get their turn.
+const TURN_TIME: Duration = Duration::from_secs(3);
+
 struct ReaderTask {
     task: AbortHandle,
     _limit: OwnedSemaphorePermit,
@@ -41,6 +44,7 @@ pub struct BufferedChunk {
     /// Whether it takes more than one delivery.
     pub is_split: bool,
     fetched_at: Instant,
+    first_delivery_at: Option<Instant>,
     /// `None` once it is evicted, or if it may stay.
     evict_at: Option<Instant>,
     /// An evicted chunk keeps its room, so that nothing else is fetched until the subscriber continues.
@@ -133,6 +137,7 @@ impl PrefetchBuffer {
             chunk,
             is_split: false,
             fetched_at: now,
+            first_delivery_at: None,
             evict_at,
             evicted: None,
         });
@@ -156,8 +161,18 @@ impl PrefetchBuffer {
 
     /// Ends a delivery from the first chunk. A subscriber that drains a chunk quickly is no longer slow.
     pub fn close_first(&mut self, now: Instant) {
-        if self.pop_empty().is_some_and(|drained| now < drained.fetched_at + SHORT_HOLD_TIME) {
-            self.context.is_slow.store(false, Ordering::Relaxed);
+        if let Some(drained) = self.pop_empty() {
+            if now < drained.fetched_at + SHORT_HOLD_TIME {
+                self.context.is_slow.store(false, Ordering::Relaxed);
+            }
+        } else if let Some(first) = self.chunks.front_mut()
+            && *first.first_delivery_at.get_or_insert(now) + TURN_TIME <= now
+            && self.readers.len() > 1
+        {
+            let partition = first.partition;
+            let position = first.position();
+            self.context.is_slow.store(true, Ordering::Relaxed);
+            self.fetch_again(partition, position);
         }
     }
 
@@ -165,11 +180,16 @@ impl PrefetchBuffer {
     pub fn open_first(&mut self) -> Option<&mut BufferedChunk> {
         let &BufferedChunk { partition, evicted, .. } = self.chunks.front()?;
         let Some(evicted) = evicted else { return self.chunks.front_mut() };
-        let task = self.spawn(partition, ReadPosition::Offset(evicted.first));
+        self.fetch_again(partition, evicted.first);
+        None
+    }
+
+    /// Drops the partition's chunks. Its reader waits for room behind the other partitions.
+    fn fetch_again(&mut self, partition: TopicPartition, offset: Offset) {
+        let task = self.spawn(partition, ReadPosition::Offset(offset));
         let reader = self.readers.get_mut(&partition).expect("a stopped partition has no chunks");
         std::mem::replace(&mut reader.task, task).abort();
         self.chunks.retain(|it| it.partition != partition);
-        None
     }
 
     /// Returns when it has to be called again.

@@ -332,7 +332,10 @@ impl Subscriber {
             return Err(status::invalid("this stream has delivered no records of the acknowledged topic"));
         };
         let partition = TopicPartition::new(*id, PartitionIndex::new(*index));
-        if self.ledger.acknowledge_offset(partition, Offset::new(*offset), Instant::now()) {
+        // The coordinator can assign a partition before this broker knows of it.
+        let exists =
+            !self.ledger.topic(partition).is_empty() || self.state.image().partition(partition).is_some();
+        if exists && self.ledger.acknowledge_offset(partition, Offset::new(*offset), Instant::now()) {
             return Ok(());
         }
         Err(status::invalid(format!(

@@ -15,6 +15,8 @@ use super::pace::{Pace, Round, Work};
 const UNACKNOWLEDGED_MAX_DEFAULT: usize = 2000;
 /// Acknowledgements within this time of the end of a pause belong to one batch.
 const BATCH_TIME: Duration = Duration::from_millis(500);
+/// Each record extends that time, because a busy client needs longer to send thousands of acknowledgements.
+const BATCH_TIME_PER_RECORD: Duration = Duration::from_millis(5);
 /// How long after an acknowledgement a delivery may be cut short to fill the window.
 const FILL_DELAY: Duration = Duration::from_millis(100);
 /// The longest wait before the window grows for a subscriber that has worked steadily.
@@ -43,8 +45,10 @@ struct QueuedDelivery {
 }
 
 /// The acknowledgements that end a pause in which the window has grown.
-struct Batch {
+struct AcknowledgementBurst {
     until: Instant,
+    /// How many records were unacknowledged at the end of the pause.
+    records_max: usize,
     work: Work,
     /// The size of the window before the pause.
     size_before: Work,
@@ -62,7 +66,7 @@ pub struct DeliveryWindow {
     progress_at: Instant,
     unacknowledged_at_progress: Work,
     has_grown: bool,
-    batch: Option<Batch>,
+    batch: Option<AcknowledgementBurst>,
     round: Round,
     /// The id of the round's first delivery, once it is sent.
     round_start: Option<u64>,
@@ -208,11 +212,20 @@ impl DeliveryWindow {
     /// the next one without a pause.
     fn measure_batch(&mut self, work: Work, now: Instant) {
         if std::mem::take(&mut self.has_grown) {
-            self.batch =
-                Some(Batch { until: now + BATCH_TIME, work: Work::default(), size_before: self.size() });
+            self.batch = Some(AcknowledgementBurst {
+                until: now + BATCH_TIME,
+                records_max: self.unacknowledged.records + work.records,
+                work: Work::default(),
+                size_before: self.size(),
+            });
         }
         let Some(batch) = self.batch.as_mut().filter(|batch| now < batch.until) else { return };
         batch.work = batch.work.plus(work);
+        if batch.work.records < batch.records_max {
+            batch.until += BATCH_TIME_PER_RECORD * work.records as u32;
+        } else {
+            batch.until = now;
+        }
         let Work { records, bytes } = batch.size_before;
         if batch.work.bytes > bytes || (self.explicit_max.is_none() && batch.work.records > records) {
             self.floor = Some(batch.work.times(2.0).combine(self.floor.unwrap_or_default(), usize::max));

@@ -12,8 +12,6 @@ const TIMEOUT: Duration = Duration::from_secs(300);
 const MINUTE: Duration = Duration::from_secs(60);
 /// The time from a subscriber to the broker.
 const LINK_DELAY: Duration = Duration::from_millis(1);
-/// The broker sends further deliveries between the acknowledgements of one burst.
-const ACKNOWLEDGEMENT_TIME: Duration = Duration::from_micros(200);
 const SEED: u64 = 1;
 
 #[derive(Clone, Copy, Debug)]
@@ -35,6 +33,8 @@ struct Model {
     handlers: usize,
     work_time: RangeInclusive<Duration>,
     acknowledges: Acknowledges,
+    /// The broker sends further deliveries between the acknowledgements of one burst.
+    acknowledgement_time: Duration,
 }
 
 const FAST: Model = Model {
@@ -45,6 +45,7 @@ const FAST: Model = Model {
     handlers: 1,
     work_time: millis(1, 1),
     acknowledges: Acknowledges::AtOnce,
+    acknowledgement_time: Duration::from_micros(200),
 };
 
 const fn millis(from: u64, to: u64) -> RangeInclusive<Duration> {
@@ -136,7 +137,7 @@ impl Model {
                 }
             };
             for (id, records) in processed.extract_if(.., |_| is_flushing) {
-                uplink_free_at = uplink_free_at.max(now) + ACKNOWLEDGEMENT_TIME;
+                uplink_free_at = uplink_free_at.max(now) + self.acknowledgement_time;
                 events.insert((uplink_free_at + LINK_DELAY, Event::Acknowledged { id, records }));
             }
         }
@@ -219,6 +220,13 @@ fn a_subscriber_that_collects_records_waits_only_for_its_first_batch() {
             outcome.recent_records >= 50_000 && outcome.unacknowledged_max <= explicit_max.unwrap_or(2000)
         );
     }
+}
+
+#[test]
+fn a_batch_is_recognized_although_its_acknowledgements_arrive_slowly() {
+    let acknowledgement_time = Duration::from_millis(4);
+    let model = Model { acknowledges: Acknowledges::InBatches(1000), acknowledgement_time, ..FAST };
+    assert!(model.run(2 * MINUTE).longest_pause < Duration::from_secs(3));
 }
 
 const RECORD: Work = Work { records: 1, bytes: 100 };
