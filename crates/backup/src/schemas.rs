@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use vltava_client::Admin;
 use vltava_model::ErrorCode;
 use vltava_proto::v1::SchemaRecord;
+use vltava_registry::Record;
 
 use crate::error::some_of;
 use crate::{BackupError, Job};
@@ -54,19 +55,11 @@ pub fn add_deleted(newer: &mut Vec<SchemaRecord>, older: &[SchemaRecord]) {
     newer.splice(..0, deleted);
 }
 
-/// Makes a snapshot's ids resolve and nothing else: its versions are soft-deleted, and it has no configs or modes. The
-/// records must come from an export, in whose values only the flag itself can have this form.
+/// Makes a snapshot's ids resolve and nothing else: its versions are soft-deleted, and it has no configs or modes.
 pub fn as_side_copy(records: &[SchemaRecord]) -> Vec<SchemaRecord> {
-    let is_setting = |record: &&SchemaRecord| {
-        record.key.starts_with(br#"{"keytype":"CONFIG""#) || record.key.starts_with(br#"{"keytype":"MODE""#)
-    };
-    let soft_deleted = records.iter().filter(|record| !is_setting(record)).map(|record| SchemaRecord {
-        key: record.key.clone(),
-        value: String::from_utf8_lossy(&record.value)
-            .replace(r#","deleted":false"#, r#","deleted":true"#)
-            .into(),
-    });
-    soft_deleted.collect()
+    let records = records.iter().cloned().map(|record| Record { key: record.key, value: Some(record.value) });
+    let placeholders = records.filter_map(Record::into_placeholder);
+    placeholders.filter_map(|record| Some(SchemaRecord { key: record.key, value: record.value? })).collect()
 }
 
 pub fn count_versions(records: &[SchemaRecord]) -> u64 {

@@ -32,6 +32,9 @@ pub async fn read(admin: &Admin, topic: &str) -> Result<Vec<SchemaRecord>, Backu
         })
     };
     let bounds = export(None).await?;
+    if bounds.log_start_offset == bounds.last_stable_offset {
+        return Err(unsuitable("it is empty".to_owned()));
+    }
     let mut registry = Registry::default();
     let mut replay = Replay::default();
     let mut next = bounds.log_start_offset;

@@ -18,6 +18,8 @@ use crate::{
 };
 
 const TENANT: &str = "default";
+/// Marks a soft-deleted version that was never registered here. Every release keeps the timestamp.
+pub(crate) const PLACEHOLDER_TIMESTAMP_MS: i64 = 0;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Record {
@@ -252,6 +254,21 @@ impl Record {
             [self, other].map(|record| Key::decode(&record.key)),
             [Ok(Some(Key::Schema { subject: first, .. })), Ok(Some(Key::Schema { subject: second, .. }))] if first == second
         )
+    }
+
+    /// Reduces a record of a snapshot to what makes its ids resolve: a version is soft-deleted, and a config or mode is
+    /// dropped. A malformed record stays as it is, for the merge to report.
+    pub fn into_placeholder(self) -> Option<Self> {
+        let value = self.value.as_deref().and_then(|value| serde_json::from_slice(value).ok());
+        match (Key::decode(&self.key), value) {
+            (Ok(Some(Key::Config(_) | Key::Mode(_))), _) => None,
+            (Ok(Some(Key::Schema { subject, version })), Some(value)) => {
+                let timestamp_ms = Some(PLACEHOLDER_TIMESTAMP_MS);
+                let value = SchemaValue { subject, version, is_deleted: Some(true), timestamp_ms, ..value };
+                Some(Self { value: Some(to_json(&value)), ..self })
+            }
+            _ => Some(self),
+        }
     }
 
     fn new(key: &Key, value: &impl Serialize) -> Self {

@@ -34,8 +34,8 @@ impl Registry {
     }
 
     /// Adds the versions that `backup` has and this registry lacks, and reserves `skip` ids after the backup's
-    /// highest. Configs, modes and live versions are added only where this registry has no schemas. Merging again
-    /// changes nothing.
+    /// highest. Configs, modes and live versions are added only where this registry has no schemas other than
+    /// placeholders ([`Record::into_placeholder`]). Merging again changes nothing.
     ///
     /// The caller writes each subject's versions atomically ([`Record::is_of_same_subject`]). After an interruption, the
     /// rest would otherwise be added to a subject that seems to be in use.
@@ -86,15 +86,21 @@ impl Registry {
         is_locked.then(|| format!("subject {name:?} lacks version {number} and is in read-only mode here"))
     }
 
+    fn is_unused(&self, subject: &Subject) -> bool {
+        self.all_versions(subject).iter().all(Version::is_placeholder)
+    }
+
     fn lacks(&self, version: &Version) -> bool {
         match self.version(&version.subject, version.number) {
             None => true,
-            Some(own) if own.id == version.id => false,
+            Some(own) if own.id == version.id => {
+                !version.is_placeholder() && self.is_unused(&version.subject)
+            }
             Some(_) => self.all_versions(&version.subject).iter().all(|own| own.id != version.id),
         }
     }
 
-    /// A subject that exists here gets only soft-deleted versions, with new numbers where theirs have been reused. Their
+    /// A subject that is in use gets only soft-deleted versions, with new numbers where theirs have been reused. Their
     /// ids then resolve, but they neither become the latest version nor count in compatibility checks.
     fn missing_versions(&self, source: &Self) -> Vec<Version> {
         let mut subjects = Vec::new();
@@ -102,8 +108,10 @@ impl Registry {
             let mut free_number = self.next_version(subject).max(source.next_version(subject));
             let mut missing = Vec::from_iter(versions.iter().filter(|version| self.lacks(version)).cloned());
             for version in &mut missing {
-                version.is_deleted |= !self.all_versions(subject).is_empty();
-                if self.has_key(&version.key()) {
+                version.is_deleted |= !self.is_unused(subject);
+                let is_replacement =
+                    self.version(subject, version.number).is_some_and(|own| own.id == version.id);
+                if self.has_key(&version.key()) && !is_replacement {
                     version.number = free_number;
                     free_number = free_number.saturating_add(1);
                 }
@@ -138,7 +146,7 @@ impl Registry {
             }
         }
         // Settings precede versions, because their scopes are no longer unused once a version is written.
-        let is_unused = |scope: &Subject| self.versions_in_scope(scope).next().is_none();
+        let is_unused = |scope: &Subject| self.versions_in_scope(scope).all(Version::is_placeholder);
         let configs =
             source.configs.iter().filter(|(scope, _)| self.config(scope).is_none() && is_unused(scope));
         records.extend(configs.map(|(scope, config)| Record::config(scope, config)));

@@ -17,7 +17,7 @@ use self::key_forms::KeyForms;
 pub use self::references::Dependency;
 use self::references::Link;
 use self::rewrites::Rewrites;
-use crate::record::Key;
+use crate::record::{Key, PLACEHOLDER_TIMESTAMP_MS};
 use crate::subject::GLOBAL_CONTEXT;
 use crate::{Config, DEFAULT_CONTEXT, Error, Mode, Schema, Subject};
 
@@ -54,6 +54,11 @@ pub(crate) struct VersionKey {
 }
 
 impl Version {
+    /// Whether it was added only so that its id resolves. Unlike a version that a user has deleted, a restore replaces it.
+    pub(crate) fn is_placeholder(&self) -> bool {
+        self.is_deleted && self.timestamp_ms == Some(PLACEHOLDER_TIMESTAMP_MS)
+    }
+
     pub(crate) fn key(&self) -> Key {
         Key::Schema { subject: self.subject.clone(), version: self.number }
     }

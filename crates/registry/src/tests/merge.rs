@@ -142,3 +142,20 @@ fn skips_differ_and_leave_ids_after_a_thousand_failovers() {
     }
     assert!(log.register("new", "x").is_ok());
 }
+
+#[test]
+fn a_restore_replaces_the_placeholders_of_a_side_copy_but_not_what_a_user_has_deleted() {
+    let backup = source().registry;
+    let side_copy =
+        Log::of(backup.export().into_iter().filter_map(Record::into_placeholder).collect()).registry;
+    let mut target = Log::default();
+    target.append(target.registry.merge(&side_copy, 0).unwrap());
+    assert_eq!(target.numbers("live", Visibility::Deleted), [1]);
+    assert_eq!(target.registry.mode(&Subject::new("live")), None);
+    assert!(target.registry.merge(&side_copy, 0).unwrap().is_empty());
+
+    target.append(target.registry.merge(&backup, 0).unwrap());
+    assert_eq!(target.registry.export(), backup.export());
+    target.delete(":.test:live", Deletion::Soft);
+    assert!(target.registry.merge(&backup, 0).unwrap().is_empty());
+}
