@@ -157,7 +157,7 @@ fn check_applied(report: &StoreReport) -> CliResult {
     }
     Err(CliError::failed(
         "nothing was changed, because data would be lost: fix the cause, or add --accept-data-loss. A standby \
-         or an earlier backup may have the last copy of these records: keep it where `vltava backup prune` does not run",
+         or an earlier backup may have the last copy of these records",
     ))
 }
 

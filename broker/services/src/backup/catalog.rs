@@ -147,6 +147,7 @@ async fn describe(schedules: &Schedules, image: &Image, topic: &TopicImage) -> R
         if let Some(progress) = image.tiers().progress(topic.topic_partition(index)) {
             partition.tier_manifest = progress.manifest.number;
             partition.tier_end_offset = progress.manifest.end.get();
+            partition.lost_below = image.tiers().lost_below(topic.topic_partition(index)).get();
         }
         if has_schedule {
             let (_, state) = state_requests::load(schedules, topic.topic_partition(index), None).await?;

@@ -79,8 +79,9 @@ fn text(report: &PruneReport) -> String {
             DecimalBytes(bytes)
         ),
     };
+    let notes: String = report.notes.iter().flat_map(|note| [note, "\n"]).collect();
     format!(
-        "{deleted} {}{numbers}, {freed} {}, and {stay} {}.\n{orphans}",
+        "{deleted} {}{numbers}, {freed} {}, and {stay} {}.\n{notes}{orphans}",
         counted(report.deleted.len() as u64, "backup"),
         DecimalBytes(report.freed_bytes),
         report.kept.len()

@@ -18,7 +18,7 @@ use vltava_proto::v1::Catalog;
 use vltava_remote_log::catalog::Catalogs;
 use vltava_remote_log::layout::{BACKUP_TOPICS, LogFolder};
 
-use self::displacement::{Coverage, displaced};
+use self::displacement::{BackupContents, Displacement, displace};
 use self::garbage::{Evidence, PartitionObjects, by_partition};
 use crate::backup::{Backup, BackupId, ListedBackup, list_numbered, no_backups, not_found, partition_of};
 use crate::error::some_of;
@@ -49,6 +49,7 @@ pub struct PruneReport {
     /// Of objects that no backup lists, but that are not known to be unneeded.
     pub orphaned_bytes: u64,
     pub dry_run: bool,
+    pub notes: Vec<String>,
 }
 
 /// A backup without a readable summary is neither counted nor deleted, unless it is named.
@@ -56,9 +57,12 @@ async fn select_deleted(
     job: &Job,
     listed: &[ListedBackup],
     rule: &PruneRule,
-) -> Result<BTreeSet<BackupId>, BackupError> {
+) -> Result<Displacement, BackupError> {
     let count = match rule {
-        PruneRule::Delete(numbers) => return Ok(numbers.iter().copied().map(BackupId::Number).collect()),
+        PruneRule::Delete(numbers) => {
+            let deleted = numbers.iter().copied().map(BackupId::Number).collect();
+            return Ok(Displacement { deleted, notes: Vec::new() });
+        }
         PruneRule::KeepNewest(count) => count.get(),
     };
     let mut backups = Vec::new();
@@ -69,9 +73,9 @@ async fn select_deleted(
             // If it is kept, `read_references` reports it before anything is deleted.
             Err(_) => Catalog::default(),
         };
-        backups.push(Coverage::new(id, summary, &catalog));
+        backups.push(BackupContents::new(id, summary, &catalog));
     }
-    Ok(displaced(&backups, count))
+    Ok(displace(&backups, count))
 }
 
 pub async fn prune(job: &Job, rule: &PruneRule, options: PruneOptions) -> Result<PruneReport, BackupError> {
@@ -99,7 +103,7 @@ async fn run(
 ) -> Result<PruneReport, BackupError> {
     let catalogs = Catalogs::of_backups(job.store.clone());
     let listed = list_numbered(job).await?;
-    let selected = select_deleted(job, &listed, rule).await?;
+    let Displacement { deleted: selected, notes } = select_deleted(job, &listed, rule).await?;
     if let Some(id) = selected.iter().find(|id| listed.iter().all(|it| it.id != **id)) {
         return Err(not_found(&job.store, *id));
     }
@@ -164,6 +168,7 @@ async fn run(
         freed_bytes: plans.iter().map(|plan| plan.garbage.bytes).sum(),
         orphaned_bytes: plans.iter().map(|plan| plan.orphaned_bytes).sum(),
         dry_run: lock.is_none(),
+        notes,
     })
 }
 
