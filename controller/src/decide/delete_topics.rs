@@ -78,7 +78,7 @@ pub fn decide(view: &View, request: &DeleteTopicsRequest) -> Result<Decision<Del
         })
         .collect();
     let deleted: Vec<_> = found.iter().filter_map(|(_, found)| found.as_ref().ok().copied()).collect();
-    let mut records = exclusions.into_records();
+    let mut records = exclusions.into_records(view);
     let kept = delete(view, request, &deleted, &mut records);
     let retention_ms = view.cluster_config().deleted_topic_retention_ms;
     let mut topics = Vec::with_capacity(found.len());

@@ -58,7 +58,18 @@ impl MirrorExclusions {
         Ok(())
     }
 
-    pub fn into_records(self) -> Vec<MetadataRecord> {
+    /// Only its topics show that a mirror has failed over. It is paused with the last of them, because it would otherwise
+    /// copy the former primary's topics again.
+    pub fn into_records(mut self, view: &View) -> Vec<MetadataRecord> {
+        for mirror in self.0.values_mut() {
+            let topics = || view.image.mirrors().topics_of(&mirror.name);
+            let before = topics().filter(|it| view.image.topic(it.id).is_some());
+            let after = topics().filter(|it| {
+                view.image.topic(it.id).is_some_and(|topic| !mirror.deleted_topics.contains(&*topic.name))
+            });
+            mirror.is_paused |=
+                MirroredTopic::have_failed_over(before) && !MirroredTopic::have_failed_over(after);
+        }
         self.0.values().map(record::mirror).collect()
     }
 }

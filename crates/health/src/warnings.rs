@@ -365,7 +365,7 @@ fn tiering_problems(conditions: &[BrokerCondition]) -> impl Iterator<Item = Prob
         }
         let unsaved = size_text(found.iter().map(|(_, it)| it.unsaved_bytes).sum());
         let what = format!("broker {broker} can't use the remote store for {topics}, so records stay on the disks ({unsaved} not copied): {cause}");
-        Some(Problem::new("remote-store", what, "fix the cause before the disks are full, or enlarge them: uploads and deletions are stopped until then"))
+        Some(Problem::new("remote-store", what, "fix the cause before the disks are full, or enlarge them: uploads are stopped until then. If the store is full, a shorter retention frees space"))
     })
 }
 

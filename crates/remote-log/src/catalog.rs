@@ -48,6 +48,9 @@ pub struct Omissions {
     /// Whether it has users, but not their password hashes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub without_passwords: bool,
+    /// On a standby, what its mirrors do not copy or cannot wait for. It does not make the backup partial.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub mirror_warnings: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]

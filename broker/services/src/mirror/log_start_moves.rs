@@ -14,7 +14,7 @@ pub struct LogStartMove {
     pub handle: PartitionHandle,
     /// Every change of the topic's state raises the epoch, and so cancels the move.
     epoch: LeaderEpoch,
-    start: Offset,
+    pub(super) start: Offset,
 }
 
 #[derive(Default)]

@@ -12,6 +12,7 @@ use vltava_threads::lock;
 
 use super::budget::Budget;
 use super::link::Link;
+use super::local_tail::read_tail;
 use super::log_start_moves::LogStartMove;
 use super::progress::{PartitionProgress, PartitionStatus};
 
@@ -62,6 +63,12 @@ impl Mirrors {
     pub fn pending_log_starts(&self, mirror: &str) -> Vec<LogStartMove> {
         let link = lock(&self.links).get(mirror).cloned();
         link.map(|link| link.log_start_moves.pending()).unwrap_or_default()
+    }
+
+    /// False if the move passes only empty batches, such as those that take a new copy to the source's log start.
+    pub async fn deletes_records(&self, step: &LogStartMove) -> Result<bool, Refusal> {
+        let tail = read_tail(&self.state, &self.budget, &step.handle, step.start).await?;
+        Ok(tail.last_record.is_some() || step.handle.shared().log_start() < tail.offsets.start)
     }
 
     pub(super) fn link(&self, mirror: &Mirror) -> Arc<Link> {

@@ -7,10 +7,11 @@ use vltava_kafka_client::OffsetKind;
 use vltava_model::Refusal;
 use vltava_proto::v1::{
     DescribeMirrorRequest, ListMirrorsRequest, ListMirrorsResponse, MirrorDescription, MirrorPartitionStatus,
-    MirrorProblemKind, MirrorTask, MirrorTopicStatus,
+    MirrorProblem, MirrorProblemKind, MirrorTask, MirrorTopicStatus,
 };
 
 use super::source::SourceEnds;
+use super::topic_sync::TopicSync;
 use super::view::{LocalTopic, MirrorView, blocked, id_bytes, names};
 use super::{MirrorControl, brokers, local_status, state_rounds};
 
@@ -80,6 +81,10 @@ pub async fn describe(
         None
     };
     let mut description = outline(control, caller, &view);
+    if request.refresh_groups && matches!(source, Some(Ok(_))) {
+        description.omissions = Box::pin(omissions(control, &view)).await;
+        description.omissions.retain(|omission| local_status::is_visible(caller, omission));
+    }
     for status in &mut description.topics {
         let Some(topic) = view.topics.get(status.name.as_str()) else { continue };
         for (index, _) in topic.image.partitions() {
@@ -116,6 +121,18 @@ pub async fn describe(
     problems.sort_by_cached_key(|it| (it.kind, it.topic.clone(), it.group_id.clone(), it.cause.clone()));
     problems.dedup();
     Ok(MirrorDescription { problems, ..description })
+}
+
+async fn omissions(control: &MirrorControl, view: &MirrorView) -> Vec<MirrorProblem> {
+    let read = async {
+        let source = control.mirrors.cluster(&view.mirror)?;
+        Ok(TopicSync::begin(control, view, &source).await?.omissions())
+    };
+    let result = tokio::time::timeout(SOURCE_TIMEOUT, read).await.unwrap_or_else(|_| Err(blocked(SILENT)));
+    result.unwrap_or_else(|refusal| {
+        let cause = format!("the source may have topics that are not copied: {}", refusal.message);
+        vec![view.problem(MirrorProblemKind::Warning, "", cause)]
+    })
 }
 
 /// In a disaster, the status must not wait for each request to the source to time out.

@@ -3,12 +3,12 @@
 use tokio::time::Instant;
 use vltava_kafka_client::OffsetKind;
 use vltava_model::{MirrorState, PartitionIndex, Refusal, TopicId, TopicPartition};
-use vltava_proto::v1::MirrorPartitionStatus;
+use vltava_proto::v1::{self, MirrorPartitionStatus, MirrorTransition};
 
-use super::MirrorControl;
 use super::memory::SourceEnd;
 use super::source::SourceEnds;
 use super::view::{MirrorView, names};
+use super::{MirrorControl, transitions};
 
 pub(super) async fn read(control: &MirrorControl, view: &MirrorView) -> Result<(), Refusal> {
     let memory = control.memories.of(&view.mirror.name);
@@ -26,6 +26,20 @@ pub(super) async fn read(control: &MirrorControl, view: &MirrorView) -> Result<(
     let source = control.mirrors.cluster(&view.mirror)?;
     let seen_at = Instant::now();
     let source_ends = SourceEnds::read(&source, &names(&topics), OffsetKind::HighWatermark).await?;
+    // The earlier ends of such a topic would pass for its lag.
+    let recreated = topics.iter().filter(|topic| {
+        source_ends
+            .topic_id(topic.name())
+            .zip(topic.record.source_topic_id)
+            .is_some_and(|(now, before)| now != before)
+    });
+    let failures = Vec::from_iter(recreated.map(|topic| MirrorTransition {
+        reason: "the topic was deleted and created again at the source".to_owned(),
+        ..transitions::transition(topic, v1::MirrorState::Failed)
+    }));
+    if !failures.is_empty() {
+        transitions::apply(&control.state, view.name(), failures).await?;
+    }
     let mut contents = memory.contents();
     for topic in &topics {
         // An unavailable topic keeps its earlier ends, which are reported with their age.

@@ -134,10 +134,13 @@ pub(super) struct Lineage {
 }
 
 impl Lineage {
+    pub fn is_copy(&self) -> bool {
+        self.record.state() != MirrorState::Promoted
+    }
+
     /// Whether the source's topic is a read-only copy of one in this cluster.
     pub fn follows(&self, cluster_id: ClusterId) -> bool {
-        self.record.state() != MirrorState::Promoted
-            && ClusterId::of_text(&self.origin_cluster_id) == cluster_id
+        self.is_copy() && ClusterId::of_text(&self.origin_cluster_id) == cluster_id
     }
 }
 

@@ -35,6 +35,10 @@ const LEFT_AT_FORMER_PRIMARY: &str = "the source has a topic of this name that i
                                       over: save its records before you retire the source, or follow it again with \
                                       `vltava mirror resync --topic`, which replaces a topic of that name here";
 
+const NO_COPY: &str = "the source's topic has no copy here";
+const COPY_OF_COPY: &str = "the source is itself a standby, whose lag is unknown, so groups may be past input whose \
+                            results are missing";
+
 pub(super) struct TopicSync<'a> {
     control: &'a MirrorControl,
     view: &'a MirrorView,
@@ -93,12 +97,7 @@ impl<'a> TopicSync<'a> {
     pub async fn copy_all(&mut self) -> Result<(), Refusal> {
         let is_wanted = |name: &&String| match self.view.topics.get(name.as_str()) {
             Some(topic) => topic.record.state == MirrorState::Following,
-            None => {
-                !self.view.mirror.is_paused
-                    && self.filter.matches(name)
-                    && !self.follows_this_cluster(name)
-                    && !self.is_surplus(name)
-            }
+            None => !self.view.mirror.is_paused && self.is_selected(name),
         };
         let names: Vec<String> = self.metadata.topics.keys().filter(is_wanted).cloned().collect();
         // The source may have taken so long to respond that a failover has completed since the round began.
@@ -114,6 +113,30 @@ impl<'a> TopicSync<'a> {
             self.report_deleted();
         }
         self.copy(&names).await
+    }
+
+    fn is_selected(&self, name: &str) -> bool {
+        self.filter.matches(name) && !self.follows_this_cluster(name) && !self.is_surplus(name)
+    }
+
+    /// What the copy can lack even when it has reached the source's log ends.
+    pub fn omissions(&self) -> Vec<MirrorProblem> {
+        let mut omissions =
+            Vec::from_iter(self.schema_warning().map(|cause| self.view.problem(Kind::Warning, "", cause)));
+        for name in self.metadata.topics.keys() {
+            let cause = match self.view.topics.get(name.as_str()) {
+                None if self.is_selected(name) || self.filter.is_deleted_here(name) => NO_COPY,
+                Some(topic)
+                    if topic.record.state.is_read_only()
+                        && self.lineage(name).is_some_and(Lineage::is_copy) =>
+                {
+                    COPY_OF_COPY
+                }
+                _ => continue,
+            };
+            omissions.push(self.view.problem(Kind::Warning, name, cause));
+        }
+        omissions
     }
 
     /// Without a recorded id, the source's topic may be a new one, which its users expect to be copied.

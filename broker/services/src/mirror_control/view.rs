@@ -115,13 +115,8 @@ impl MirrorView {
             && self.topics.values().all(|topic| topic.record.state == MirrorState::Promoted)
     }
 
-    /// Whether this cluster has taken over all topics, at least one of them without the source's consent. The source is
-    /// then a former primary, whose state is outdated.
     pub fn has_failed_over(&self) -> bool {
-        let records = || self.topics.values().map(|topic| &topic.record);
-        // A topic with an offline partition stays stopped until its failover is repeated.
-        records().all(|it| !it.is_demoted && (it.is_failover || it.state == MirrorState::Promoted))
-            && records().any(|it| it.is_failover)
+        MirroredTopic::have_failed_over(self.topics.values().map(|topic| &topic.record))
     }
 
     pub fn problem(&self, kind: MirrorProblemKind, topic: &str, cause: impl ToString) -> MirrorProblem {

@@ -3,7 +3,7 @@
 //! A mirror copies groups, topics and schemas independently. So a saved position can be ahead of its results, and a
 //! saved record ahead of its schema, until the copy has reached the source's ends of a later moment.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -12,6 +12,7 @@ use vltava_mirror::cutover::catch_up::Backlog;
 use vltava_mirror::cutover::{failure, is_demoted, is_pending};
 use vltava_model::{Backoff, ErrorCode, schema_registry};
 use vltava_proto::v1::{DescribeMirrorRequest, MirrorDescription, MirrorProblemKind, MirrorTopicStatus};
+use vltava_remote_log::catalog::Omissions;
 
 use super::CreateOptions;
 use crate::error::some_of;
@@ -24,6 +25,7 @@ pub(super) struct MirrorWait<'a> {
     pub job: &'a Job,
     pub admin: &'a Admin,
     pub options: &'a CreateOptions,
+    pub omissions: &'a mut Omissions,
 }
 
 fn is_copy(topic: &MirrorTopicStatus) -> bool {
@@ -31,25 +33,27 @@ fn is_copy(topic: &MirrorTopicStatus) -> bool {
 }
 
 impl MirrorWait<'_> {
-    /// Call this after positions are read. Returns the gap of a partial backup.
-    pub async fn for_records(&self) -> Result<Option<String>, BackupError> {
-        self.wait("mirrored records", &|name| name != schema_registry::TOPIC && self.options.includes(name))
-            .await
+    /// Call this after positions are read.
+    pub async fn for_records(self) -> Result<(), BackupError> {
+        let options = self.options;
+        let is_wanted = |name: &str| name != schema_registry::TOPIC && options.includes(name);
+        self.wait("mirrored records", "--exclude-topic", &is_wanted).await
     }
 
     /// Call this after records are copied.
-    pub async fn for_schemas(&self) -> Result<Option<String>, BackupError> {
-        self.wait("mirrored schemas", &|name| name == schema_registry::TOPIC).await
+    pub async fn for_schemas(self) -> Result<(), BackupError> {
+        self.wait("mirrored schemas", "--without-schemas", &|name| name == schema_registry::TOPIC).await
     }
 
     async fn wait(
-        &self,
+        mut self,
         what: &str,
+        omitting_flag: &str,
         is_wanted: &dyn Fn(&str) -> bool,
-    ) -> Result<Option<String>, BackupError> {
+    ) -> Result<(), BackupError> {
         let mirrors = match self.job.retry(async || self.admin.list_mirrors().await).await {
             // The cluster runs a release without mirrors.
-            Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => return Ok(None),
+            Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => return Ok(()),
             mirrors => mirrors?,
         };
         let mut reasons = Vec::new();
@@ -61,21 +65,38 @@ impl MirrorWait<'_> {
         }
         self.job.progress().waiting_for = None;
         if reasons.is_empty() {
-            return Ok(None);
+            return Ok(());
         }
         let gap = format!("{what} may be missing: {}", some_of(reasons));
         if self.options.allows_partial {
-            return Ok(Some(gap));
+            self.omissions.gaps.push(gap);
+            return Ok(());
         }
         Err(BackupError::Incomplete(format!(
-            "no backup was created, because {gap}. See `vltava mirror status`, and wait longer with --timeout, or use \
-             --exclude-topic or --allow-partial"
+            "no backup was created, because {gap}. See `vltava mirror status`, and repair the mirror or raise \
+             --timeout, or use {omitting_flag} or --allow-partial"
         )))
+    }
+
+    fn record_omissions(&mut self, mirror: &MirrorDescription, is_wanted: &dyn Fn(&str) -> bool) {
+        let mut by_cause: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for omission in mirror.omissions.iter().filter(|it| it.topic.is_empty() || is_wanted(&it.topic)) {
+            let subject = match omission.topic.as_str() {
+                "" => format!("mirror {}", omission.mirror),
+                topic => format!("topic {topic}"),
+            };
+            by_cause.entry(&omission.cause).or_default().push(subject);
+        }
+        let warnings = &mut self.omissions.mirror_warnings;
+        warnings
+            .extend(by_cause.into_iter().map(|(cause, subjects)| format!("{}: {cause}", some_of(subjects))));
+        warnings.sort();
+        warnings.dedup();
     }
 
     /// Returns what is still missing when a copy has failed, or has made no progress for the timeout.
     async fn catch_up(
-        &self,
+        &mut self,
         name: String,
         is_wanted: &dyn Fn(&str) -> bool,
     ) -> Result<Vec<String>, BackupError> {
@@ -87,6 +108,7 @@ impl MirrorWait<'_> {
         let mut progress_at = Instant::now();
         loop {
             let mirror = self.job.retry(async || self.admin.describe_mirror(request.clone()).await).await?;
+            self.record_omissions(&mirror, is_wanted);
             let copies = mirror.topics.iter().filter(|topic| is_copy(topic) && is_wanted(&topic.name));
             let running = copies.filter(|topic| failure(topic).is_none());
             request.refresh_groups &=

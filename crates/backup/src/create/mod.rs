@@ -100,7 +100,7 @@ pub async fn create(job: &Job, admin: &Admin, options: &CreateOptions) -> Result
             && !options.without_schemas
             && !options.excluded_topics.contains(schema_registry::TOPIC)
         {
-            omissions.gaps.extend(MirrorWait { job, admin, options }.for_schemas().await?);
+            MirrorWait { job, admin, options, omissions: &mut omissions }.for_schemas().await?;
             match schemas::export(job, admin).await {
                 Err(error) if options.tolerates(&error) => {
                     omissions.gaps.push(format!("{}: {}", schemas::GAP, error.root()))
@@ -108,6 +108,7 @@ pub async fn create(job: &Job, admin: &Admin, options: &CreateOptions) -> Result
                 exported => catalog.schemas = exported?,
             }
         }
+        notes.extend_from_slice(&omissions.mirror_warnings);
         let bytes = copied.values().map(|it| it.bytes).sum();
         let selection = BTreeSet::from_iter(options.topics.iter().cloned()).into_iter().collect();
         let (topics, groups) = (catalog.topics.len() as u64, catalog.groups.len() as u64);

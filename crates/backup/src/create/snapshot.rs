@@ -39,14 +39,14 @@ impl Snapshot {
             }
         })
         .await?;
-        let gaps = Vec::from_iter(MirrorWait { job, admin, options }.for_records().await?);
+        let excluded_topics = options.excluded_topics.iter().cloned().collect();
+        let mut omissions = Omissions { excluded_topics, ..Omissions::default() };
+        MirrorWait { job, admin, options, omissions: &mut omissions }.for_records().await?;
 
         // Results may have gone to a topic or partition that was created meanwhile, such as a dead-letter topic.
         let mut catalog = export_catalog(job, admin, options).await?.catalog.unwrap_or_default();
         keep_earlier_schedules(&mut catalog, &before);
         catalog.topics.retain(|topic| !options.excluded_topics.contains(&topic.name));
-        let excluded_topics = options.excluded_topics.iter().cloned().collect();
-        let mut omissions = Omissions { excluded_topics, gaps, ..Omissions::default() };
         for exported in groups {
             match exported {
                 Ok(exported) => catalog.groups.extend(exported.groups),

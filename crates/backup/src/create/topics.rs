@@ -93,8 +93,9 @@ impl<'a> TopicCopies<'a> {
         let mut copied = CopiedPartitions::new();
         for round in rounds(topics) {
             if round.iter().any(|place| topics[*place].name == schema_registry::TOPIC) {
-                let wait = MirrorWait { job, admin, options: self.options };
-                snapshot.omissions.gaps.extend(wait.for_schemas().await?);
+                let wait =
+                    MirrorWait { job, admin, options: self.options, omissions: &mut snapshot.omissions };
+                wait.for_schemas().await?;
             }
             let leaders = round.iter().map(|place| &topics[*place]).flat_map(|topic| {
                 (0..topic.partitions.len()).map(move |index| Leader { admin: admin.sticky(), topic, index })

@@ -72,6 +72,8 @@ impl Source {
                 })
         });
         check_complete(&backup, options, &listed)?;
+        let warnings = backup.summary.omissions.mirror_warnings.iter();
+        notes.extend(warnings.map(|warning| format!("when the backup was created, {warning}")));
         let earlier = until::earlier_backup(job, &reader, &backup, options, &listed).await?;
         let is_numbered = id.number().is_some();
         let older = listed.iter().map(|it| it.id).filter(|other| *other < id);

@@ -201,6 +201,22 @@ impl Mirror {
 }
 
 impl MirroredTopic {
+    /// Whether this cluster has taken over all topics, at least one of them without the source's consent. The source is
+    /// then a former primary, whose state is outdated.
+    pub fn have_failed_over<'a>(mut topics: impl Iterator<Item = &'a Arc<Self>>) -> bool {
+        let mut has_failover = false;
+        let are_taken_over = topics.all(|topic| {
+            has_failover |= topic.has_failed_over();
+            topic.has_failed_over() || topic.state == MirrorState::Promoted
+        });
+        are_taken_over && has_failover
+    }
+
+    /// It includes a topic with an offline partition, which stays stopped until its failover is repeated.
+    pub fn has_failed_over(&self) -> bool {
+        self.is_failover && !self.is_demoted
+    }
+
     pub fn belongs_to(&self, mirror: &str) -> bool {
         self.mirror.as_deref() == Some(mirror)
     }

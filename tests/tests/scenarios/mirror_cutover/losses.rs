@@ -33,6 +33,8 @@ fn deletions_are_copied_but_the_loss_of_a_store_is_not() {
     catch_up(west, "east");
     wait_remote(east, 100);
     delete_in_both(east, west, 10, 100);
+    let (_nightly, nightly) = directory();
+    backup(east, "create", &nightly, &[]).ok();
 
     let cluster_id = json_of(east, "cluster describe")["cluster_id"].as_str().unwrap().to_owned();
     east.kill(1);
@@ -57,6 +59,12 @@ fn deletions_are_copied_but_the_loss_of_a_store_is_not() {
     tiered_storage::produce(east, 100..120, 1);
     catch_up(west, "east");
     delete_in_both(east, west, 110, 120);
+    for _ in 0..2 {
+        backup(east, "create", &nightly, &[]).ok();
+    }
+    let pruned = report(east, "prune", &nightly, &["--keep", "1"]);
+    assert_eq!(pruned["deleted"].as_array().unwrap().len(), 1);
+    assert!(pruned["notes"][0].as_str().unwrap().starts_with("Backup 1 is kept"), "{pruned}");
     backup(west, "restore", &url, &["--allow-partial", "--topic", TOPIC, "--as", "saved"]).ok();
     assert_eq!(records(west, "saved").len(), 90);
 }
@@ -89,6 +97,17 @@ fn a_backup_of_a_standby_has_what_the_source_had_or_says_that_it_is_partial() {
     wait_for_markers(east, "out");
     let copied = report(west, "create", &url, &["--topic", "out"])["copied_bytes"].as_u64().unwrap();
     assert!((1..500).contains(&copied), "an aborted transaction caused a copy of {copied} bytes");
+
+    assert_eq!(complete["notes"], json!([]));
+    run(west, "topics delete new --yes").ok();
+    let created = report(west, "create", &url, &[]);
+    let restored = report(west, "restore", &url, &["--topic", "out", "--as", "last"]);
+    for report in [created, restored] {
+        assert!(
+            report["notes"].to_string().contains("topic new: the source's topic has no copy"),
+            "{report}"
+        );
+    }
 }
 
 #[test]
@@ -103,5 +122,47 @@ fn a_mirror_that_has_failed_over_only_reports_the_topics_of_its_former_source() 
         it["warnings"].to_string().contains("topic late")
     });
     assert!(!run(west, "topics list").ok().contains("late"));
+    run(west, "topics delete orders --yes").ok();
+    // The status runs a round.
+    run(west, "mirror status east");
+    assert!(!run(west, "topics list").ok().contains("late"));
     run(west, "mirror delete east").ok();
+}
+
+#[test]
+fn after_a_partial_failover_the_source_configures_only_the_groups_of_its_own_topics() {
+    let sites = Sites::start(1);
+    let Sites { east, west, .. } = &sites;
+    let configure = |ms: u32| {
+        for group in ["moved", "staying", "idle"] {
+            run(
+                east,
+                &format!("configs alter --group {group} --add-config consumer.session.timeout.ms={ms}"),
+            )
+            .ok();
+        }
+    };
+    let has_timeout = |group: &str, ms: &str| {
+        json_of(west, &format!("configs describe --group {group}")).to_string().contains(ms)
+    };
+    for name in ["moved", "staying"] {
+        create(east, name, 1, 1, &[]);
+        produce(east, name, numbered(0..1));
+        run(east, &format!("consume {name} --group {name} --from-beginning --max-messages 1")).ok();
+    }
+    configure(51_001);
+    run(west, "mirror create east --topics .*").ok();
+    catch_up(west, "east");
+    wait_status(west, "east", "the groups", |it| it["groups"].to_string().matches(r#""ready""#).count() == 2);
+    run(west, "mirror failover east --topic moved --yes").ok();
+    configure(52_002);
+    wait_status(west, "east", "the kept configs", |it| {
+        it["warnings"].to_string().contains("group idle, group moved")
+    });
+    assert!(has_timeout("staying", "52002") && has_timeout("moved", "51001") && has_timeout("idle", "51001"));
+
+    run(west, "mirror pause east").ok();
+    run(east, "topics delete staying --yes").ok();
+    create(east, "staying", 1, 1, &[]);
+    wait_failed(west, "staying");
 }

@@ -26,6 +26,9 @@ const CANNOT_LIST: &str = "the configs of queues whose workers have never starte
 const EDITED: &str = "its configs were changed here, and stay so because another mirror may copy them too: give them \
                       the source's values, or a failover uses these";
 
+const AFTER_FAILOVER: &str = "its configs differ from the source's, and stay so because topics of the mirror have failed \
+                              over: give them the source's values if the group still runs there";
+
 /// `listed` are the groups that exist at the source, and `is_own` selects those that this broker copies.
 pub(super) async fn copy(
     round: &Round<'_>,
@@ -99,8 +102,15 @@ async fn copy_group(
     if (is_unchanged && !is_edited) || has_own_progress(round, group).await? {
         return Ok(());
     }
-    if is_edited && round.kind == RoundKind::Periodic && has_other_mirror(round, group).await? {
-        let problem = round.view.problem(Kind::Warning, "", EDITED);
+    let obstacle = if may_have_failed_over(round, group, configs).await? {
+        Some(AFTER_FAILOVER)
+    } else if is_edited && round.kind == RoundKind::Periodic && has_other_mirror(round, group).await? {
+        Some(EDITED)
+    } else {
+        None
+    };
+    if let Some(cause) = obstacle {
+        let problem = round.view.problem(Kind::Warning, "", cause);
         outcome.problems.push(MirrorProblem { group_id: group.to_owned(), ..problem });
         return Ok(());
     }
@@ -111,6 +121,34 @@ async fn copy_group(
         None => copied.remove(group),
     };
     Ok(())
+}
+
+/// Whether a copy would change a group that may now belong to this cluster. A group that has not started could read any
+/// topic, so its configs are copied only if it has none here.
+async fn may_have_failed_over(
+    round: &Round<'_>,
+    group: &str,
+    configs: &GroupConfigs,
+) -> Result<bool, Refusal> {
+    if changes(round, group, configs) == ConfigChanges::default()
+        || !round.view.topics.values().any(|topic| topic.record.has_failed_over())
+    {
+        return Ok(false);
+    }
+    let id = GroupId::from(group);
+    let key = id.clone();
+    let topics: BTreeSet<_> =
+        requests::ask_any(&round.control.groups, &Caller::node(), Operation::Describe, &id, move |turn| {
+            turn.groups.all_committed(&key).map(|(key, _)| key.topic.clone()).collect()
+        })
+        .await?;
+    if topics.is_empty() {
+        return Ok(round.view.image.configs().of(&ConfigTarget::Group(group.into())).next().is_some());
+    }
+    Ok(topics
+        .iter()
+        .filter_map(|name| round.view.topics.get(name))
+        .any(|topic| topic.record.has_failed_over()))
 }
 
 /// Whether another mirror copies to this cluster, or from it to the source. The two would undo each other's changes.

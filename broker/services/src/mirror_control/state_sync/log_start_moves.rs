@@ -108,11 +108,18 @@ async fn fail_last_copies(round: &Round<'_>, moves: &Moves) -> Result<BTreeSet<T
     let mut failed = BTreeSet::new();
     let mut failures = Vec::new();
     for topic in round.view.topics.values() {
-        let checked = moves.get(&topic.image.id).into_iter().flatten().try_for_each(|step| {
+        let mut last_copy = None;
+        for step in moves.get(&topic.image.id).into_iter().flatten() {
             let partition = step.handle.partition().partition.get();
-            losses.check(topic.record.source_topic_id, partition, step.handle.shared().log_start().get())
-        });
-        let Err(reason) = checked else { continue };
+            let start = step.handle.shared().log_start().get();
+            if let Err(reason) = losses.check(topic.record.source_topic_id, partition, start)
+                && round.control.mirrors.deletes_records(step).await?
+            {
+                last_copy = Some(reason);
+                break;
+            }
+        }
+        let Some(reason) = last_copy else { continue };
         failed.insert(topic.image.id);
         if topic.record.state == MirrorState::Following {
             tracing::error!(mirror = round.view.name(), topic = topic.name(), %reason, "a mirrored topic has failed");

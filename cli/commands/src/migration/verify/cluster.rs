@@ -42,7 +42,12 @@ async fn compare_passwords(clusters: &Clusters) -> Result<Findings, ReadError> {
         Ok(different_passwords(&original, &access::local_credentials(&clusters.admin).await?))
     };
     let users = match clusters.retry(compare).await {
-        Err(error) if error.is_denied => Vec::new(),
+        Err(error) if error.is_denied => {
+            eprintln!(
+                "note: passwords are not compared, because that needs the permission Alter on both clusters"
+            );
+            Vec::new()
+        }
         users => users?,
     };
     let warnings = users.iter().map(|user| {
