@@ -223,5 +223,5 @@ fn a_slow_subscriber_gets_its_partitions_in_turn() {
         assert_eq!(offset, next[partition as usize]);
         next[partition as usize] += 1;
     }
-    assert!(next.iter().all(|count| *count < 450), "{next:?}");
+    assert!(next.iter().all(|count| *count < 300), "{next:?}");
 }
