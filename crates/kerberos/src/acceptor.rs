@@ -13,6 +13,7 @@ use vltava_threads::lock;
 
 use crate::KerberosError;
 use crate::gss::{GssContext, REPLAY_CACHE_REMEDY, Usage, file_name};
+use crate::keytab::with_keys_of;
 use crate::library::GssLibrary;
 
 #[derive(Debug)]
@@ -73,7 +74,10 @@ impl Acceptor {
 
     fn context(&self) -> Result<GssContext, KerberosError> {
         let keytab = file_name("keytab", &self.keytab)?;
-        GssContext::new(Usage::Accept, Some(&self.principal), &[[c"keytab", &keytab]]).map_err(|error| {
+        with_keys_of(&self.principal, &keytab, |keys| {
+            GssContext::new(Usage::Accept, None, &[[c"keytab", keys]])
+        })
+        .map_err(|error| {
             KerberosError::Setup(format!(
                 "the keytab has no usable key for {} ({error}): compare the principal with `klist -k {}`",
                 self.principal,

@@ -1,4 +1,4 @@
-//! Safe wrappers of the library's calls. Any of them may read files, and [`GssContext::initiate`] may wait for a KDC.
+//! Safe wrappers of the library's calls. Any of them may read files, and [`GssContext::begin`] may wait for a KDC.
 
 use std::ffi::{CStr, CString, c_int};
 use std::fs::File;
@@ -96,12 +96,28 @@ impl GssContext {
         Ok(context)
     }
 
-    /// Processes the server's token, which is empty at first. `target` is `SERVICE@HOST`.
-    pub fn initiate(&mut self, target: &str, token: &[u8]) -> Result<Output, KerberosError> {
-        let library = self.library;
-        if self.peer_name.is_null() {
-            self.peer_name = library.import_name(target, &HOST_BASED_NAME)?;
+    /// Gets a ticket, and returns the first token. Like Java, it asks for the host as it is given. If that fails, the
+    /// library derives the principal from `krb5.conf` and the host's canonical name.
+    pub fn begin(&mut self, service: &str, host: &str) -> Result<Output, KerberosError> {
+        // With an empty realm, the KDC refers the client to the host's.
+        let principal = format!("{service}/{}@", host.to_ascii_lowercase());
+        self.peer_name = self.library.import_name(&principal, &PRINCIPAL_NAME)?;
+        match self.initiate(&[]) {
+            Err(KerberosError::Rejected(_)) => {}
+            result => return result,
         }
+        // SAFETY: both functions set the object to null, and fail harmlessly if it is null already.
+        unsafe {
+            (self.library.gss_delete_sec_context)(&mut 0, &mut self.handle, ABSENT);
+            (self.library.gss_release_name)(&mut 0, &mut self.peer_name);
+        }
+        self.peer_name = self.library.import_name(&format!("{service}@{host}"), &HOST_BASED_NAME)?;
+        self.initiate(&[])
+    }
+
+    /// Processes the server's token.
+    pub fn initiate(&mut self, token: &[u8]) -> Result<Output, KerberosError> {
+        let library = self.library;
         // SAFETY: all arguments outlive the call.
         library.call(|minor, output| unsafe {
             (library.gss_init_sec_context)(
@@ -219,7 +235,7 @@ impl GssLibrary {
             .ok_or_else(|| KerberosError::Transient("cannot discard the old tickets".into()))
     }
 
-    fn with_krb5<T>(&self, work: impl FnOnce(Opaque) -> T) -> Result<T, KerberosError> {
+    pub fn with_krb5<T>(&self, work: impl FnOnce(Opaque) -> T) -> Result<T, KerberosError> {
         let mut krb5 = ABSENT;
         // SAFETY: the argument is valid for a write.
         if unsafe { (self.krb5_init_context)(&mut krb5) } != 0 {

@@ -39,7 +39,6 @@ struct Tickets {
 /// An authentication that waits for the server's next message.
 pub struct InitiatorExchange {
     context: GssContext,
-    target: String,
     is_server_verified: bool,
 }
 
@@ -53,12 +52,12 @@ impl Initiator {
     ) -> Result<(InitiatorExchange, Vec<u8>), KerberosError> {
         let initiator = self.clone();
         let tickets = self.tickets();
-        let target = format!("{}@{host}", self.service);
+        let host = host.to_owned();
         let attempt = async move {
             let permit = tickets.thread_permit.clone().acquire_owned().await.expect("nobody closes it");
             let (sender, receiver) = oneshot::channel();
             let work = move || {
-                let result = initiator.request_ticket(&tickets, target);
+                let result = initiator.request_ticket(&tickets, &host);
                 if let Err(KerberosError::Rejected(_)) = result {
                     initiator.discard_tickets();
                 }
@@ -98,7 +97,7 @@ impl Initiator {
     fn request_ticket(
         &self,
         tickets: &Tickets,
-        target: String,
+        host: &str,
     ) -> Result<(InitiatorExchange, Vec<u8>), KerberosError> {
         let principal = self.principal.as_deref();
         let mut context = match (&self.keytab, &self.ticket_cache) {
@@ -121,8 +120,8 @@ impl Initiator {
             (None, None) => GssContext::new(Usage::Initiate, principal, &[]),
         }
         .map_err(|error| self.add_remedy(error))?;
-        let message = context.initiate(&target, &[])?.bytes;
-        Ok((InitiatorExchange { context, target, is_server_verified: false }, message))
+        let message = context.begin(&self.service, host)?.bytes;
+        Ok((InitiatorExchange { context, is_server_verified: false }, message))
     }
 
     fn add_remedy(&self, error: KerberosError) -> KerberosError {
@@ -148,7 +147,7 @@ impl InitiatorExchange {
                 false => Err(KerberosError::Rejected("the server requires a SASL security layer".into())),
             };
         }
-        let output = self.context.initiate(&self.target, response)?;
+        let output = self.context.initiate(response)?;
         if !output.is_complete {
             return Err(KerberosError::Rejected("the server did not prove its identity".into()));
         }

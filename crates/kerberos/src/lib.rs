@@ -11,6 +11,7 @@
 mod acceptor;
 mod gss;
 mod initiator;
+mod keytab;
 mod library;
 
 pub use acceptor::Acceptor;

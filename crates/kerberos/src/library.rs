@@ -77,6 +77,16 @@ functions! {
     krb5_free_default_realm(Opaque, *mut c_char) -> ();
     krb5_cc_resolve(Opaque, *const c_char, *mut Opaque) -> i32;
     krb5_cc_destroy(Opaque, Opaque) -> i32;
+    krb5_parse_name(Opaque, *const c_char, *mut Opaque) -> i32;
+    krb5_principal_compare(Opaque, Opaque, Opaque) -> u32;
+    krb5_free_principal(Opaque, Opaque) -> ();
+    krb5_kt_resolve(Opaque, *const c_char, *mut Opaque) -> i32;
+    krb5_kt_start_seq_get(Opaque, Opaque, *mut Opaque) -> i32;
+    krb5_kt_next_entry(Opaque, Opaque, *mut KeytabEntry, *mut Opaque) -> i32;
+    krb5_kt_end_seq_get(Opaque, Opaque, *mut Opaque) -> i32;
+    krb5_kt_add_entry(Opaque, Opaque, *mut KeytabEntry) -> i32;
+    krb5_free_keytab_entry_contents(Opaque, *mut KeytabEntry) -> i32;
+    krb5_kt_close(Opaque, Opaque) -> i32;
 }
 
 impl GssLibrary {
@@ -103,4 +113,16 @@ fn check(pointer: Opaque) -> Result<Opaque, KerberosError> {
     Err(KerberosError::Setup(format!(
         "Kerberos needs MIT's GSSAPI library ({reason}): install the package libgssapi-krb5-2 or krb5-libs"
     )))
+}
+
+/// `krb5_keytab_entry`.
+#[repr(C)]
+#[derive(Default)]
+pub struct KeytabEntry {
+    magic: i32,
+    pub principal: Opaque,
+    timestamp: i32,
+    version: u32,
+    key_header: [u32; 3],
+    key: Opaque,
 }
