@@ -11,7 +11,10 @@ use crate::error::ClientError;
 use crate::security::Credentials;
 
 /// A channel that adds the client's credentials to each call. All service clients of this crate use it.
+#[cfg(not(feature = "oauth"))]
 pub(crate) type SecuredChannel = InterceptedService<Channel, Credentials>;
+#[cfg(feature = "oauth")]
+pub(crate) type SecuredChannel = InterceptedService<crate::security::TokenChannel, Credentials>;
 
 /// The largest message that this client takes, in bytes.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 64 * 1024 * 1024;

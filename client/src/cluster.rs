@@ -239,6 +239,8 @@ impl Client {
     }
 
     fn with_credentials(&self, channel: Channel) -> SecuredChannel {
+        #[cfg(feature = "oauth")]
+        let channel = crate::security::TokenChannel { channel, tokens: self.inner.security.tokens.clone() };
         InterceptedService::new(channel, self.inner.security.credentials.clone())
     }
 

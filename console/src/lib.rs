@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `origin_check` | refuses requests from other sites; the security headers |
 //! | `runtime` | the threads that handle all requests |
-//! | `sessions` | the client of each login |
+//! | `login`, `sessions` | a request's credentials; the client of each login |
 //! | `assets` | the pages themselves: HTML, CSS and JavaScript without a build step |
 //! | `query`, `list`, `response` | a request's parameters; filtered, sorted and paginated lists; data and errors as JSON |
 //! | `node`, `cluster` | the data for the head of every page |
@@ -34,6 +34,7 @@ mod disks;
 mod groups;
 mod healing;
 mod list;
+mod login;
 mod mirrors;
 mod moves;
 mod node;
@@ -56,10 +57,11 @@ use axum::Router;
 use axum::middleware;
 use axum::routing::{get, post};
 pub use changes::ChangePolicy;
+pub use login::Login;
 use origin_check::OriginCheck;
 use runtime::ConsoleRuntime;
 use sessions::BrowserSessions;
-pub use sessions::{Connect, Login};
+pub use sessions::Connect;
 
 /// What the console needs of the node that serves it.
 pub struct Options {

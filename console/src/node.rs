@@ -4,6 +4,7 @@ use serde::Serialize;
 use vltava_model::{ClusterId, ErrorCode};
 use vltava_proto::v1::{BrokerMetadata, BrokerState, MetadataResponse};
 
+use crate::login::csrf_token;
 use crate::response::{ApiError, Json};
 use crate::sessions::ApiRequest;
 
@@ -62,7 +63,7 @@ pub async fn describe(ApiRequest { session, .. }: ApiRequest) -> Result<Json<Nod
             id: ClusterId::from_slice(cluster_id).map(|id| id.to_string()).unwrap_or_default(),
             name: session.settings.cluster_name.clone(),
             user: known.access.logged_in_user().map(str::to_owned),
-            token: session.settings.changes.allows(&known.access).then(|| session.token.clone()),
+            token: session.settings.changes.allows(&known.access).then(|| csrf_token(&known.access)),
             server: session.server(),
             has_controller: controller_id.is_some(),
             stale_ms: *stale_ms,

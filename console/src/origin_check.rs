@@ -12,6 +12,8 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
+use crate::login::Login;
+use crate::response::Json;
 use crate::sessions::BrowserSessions;
 
 /// Allows scripts, styles, images and requests of this node only, and no markup made from strings. The hash
@@ -26,6 +28,9 @@ const HEADERS: [(&str, &str); 5] = [
     ("cross-origin-resource-policy", "same-origin"),
     ("cache-control", "no-store"),
 ];
+
+const TOKEN_REFUSED: &str =
+    "the token is not accepted: sign in again, or see the reason in the broker's audit log";
 
 /// The host names of this node, and the sessions, whose refused logins are removed.
 pub struct OriginCheck {
@@ -89,6 +94,12 @@ pub async fn check(State(check): State<Arc<OriginCheck>>, request: Request, next
     };
     if response.status() == StatusCode::UNAUTHORIZED {
         check.sessions.forget(&headers);
+        // The proxy would replace a password that the browser asks for.
+        if let Some(Login::Token(_)) = Login::of(&headers) {
+            let body = Json(serde_json::json!({ "message": TOKEN_REFUSED }));
+            response =
+                (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Bearer")], body).into_response();
+        }
     }
     let headers =
         HEADERS.map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)));

@@ -1,16 +1,13 @@
 //! Who looks at the console: each login has a client of its own, so that the cluster shows what that user may
 //! see.
 
-use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use axum::extract::FromRequestParts;
-use axum::http::header::AUTHORIZATION;
+use axum::http::HeaderMap;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, HeaderValue};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use tokio::time::Instant;
 use vltava_client::{Admin, Client, ClientError, TopicSurvey};
 use vltava_health::Health;
 use vltava_health::moves::Moves;
@@ -30,6 +27,7 @@ use crate::Settings;
 use crate::cache::Cache;
 use crate::disks::Disks;
 use crate::groups::Groups;
+use crate::login::Login;
 use crate::pings::Pings;
 use crate::query::Query;
 use crate::response::ApiError;
@@ -37,6 +35,9 @@ use crate::topics;
 
 /// Sessions kept at once: each has a client with connections to all brokers.
 const SESSIONS_MAX: usize = 16;
+
+/// A proxy replaces its tokens, and the client of an unused one would retry for ever once that has expired.
+const TOKEN_IDLE_TIME: Duration = Duration::from_secs(15);
 
 /// Short, since the page stays empty until the response arrives.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,31 +53,6 @@ const OUTLINE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Topics, clients and groups on the overview.
 const OVERVIEW_ROWS: usize = 5;
-
-/// The user and the password that a browser sends.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Login {
-    pub user: String,
-    pub password: String,
-}
-
-impl fmt::Debug for Login {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Login").field("user", &self.user).finish_non_exhaustive()
-    }
-}
-
-impl Login {
-    /// Reads the header `authorization`. `None` for any scheme other than `Basic`: the browser then asks for
-    /// a login.
-    fn of(headers: &HeaderMap) -> Option<Self> {
-        let (scheme, encoded) = headers.get(AUTHORIZATION).map(HeaderValue::to_str)?.ok()?.split_once(' ')?;
-        let decoded =
-            STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("Basic"))?;
-        let (user, password) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
-        Some(Self { user: user.to_owned(), password: password.to_owned() })
-    }
-}
 
 /// Creates the client that sends requests for a login, or for a browser without one. Called within a runtime;
 /// must not block.
@@ -98,8 +74,7 @@ pub struct BrowserSessions {
 pub struct BrowserSession {
     login: Option<Login>,
     pub settings: Arc<Settings>,
-    /// A secret that only the console's own pages can read. Requests for changes have to send it.
-    pub token: String,
+    used_at: Mutex<Instant>,
     pub client: Client,
     pub admin: Admin,
     pub pings: Pings,
@@ -153,19 +128,35 @@ impl BrowserSessions {
         self.sessions.locked()
     }
 
-    fn session(&self, login: Option<Login>) -> Result<Arc<BrowserSession>, ClientError> {
+    fn session(self: &Arc<Self>, login: Option<Login>) -> Result<Arc<BrowserSession>, ClientError> {
         let mut sessions = self.lock();
         let session = match sessions.iter().position(|session| session.login == login) {
             Some(place) => sessions.remove(place),
             None => {
-                Arc::new(BrowserSession::new((self.connect)(login.as_ref())?, login, self.settings.clone()))
+                let session = Arc::new(BrowserSession::new(
+                    (self.connect)(login.as_ref())?,
+                    login,
+                    self.settings.clone(),
+                ));
+                if matches!(session.login, Some(Login::Token(_))) {
+                    tokio::spawn(self.clone().forget_when_idle(Arc::downgrade(&session)));
+                }
+                session
             }
         };
+        *session.used_at.locked() = Instant::now();
         sessions.push(session.clone());
         if sessions.len() > SESSIONS_MAX {
             sessions.remove(0);
         }
         Ok(session)
+    }
+
+    async fn forget_when_idle(self: Arc<Self>, session: Weak<BrowserSession>) {
+        while session.upgrade().is_some_and(|session| session.used_at.locked().elapsed() < TOKEN_IDLE_TIME) {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        self.lock().retain(|other| Arc::as_ptr(other) != session.as_ptr());
     }
 
     /// Removes a login that was refused, so that guessed passwords do not evict the sessions of others.
@@ -185,7 +176,7 @@ impl BrowserSession {
             registry,
             login,
             settings,
-            token: format!("{:032x}", rand::random::<u128>()),
+            used_at: Mutex::new(Instant::now()),
             outline: Cache::with_lifetime(OUTLINE_LIFETIME),
             admin: Admin::with_timeout(client.clone(), REQUEST_TIMEOUT),
             client,
@@ -376,12 +367,20 @@ impl FromRequestParts<Arc<BrowserSessions>> for ApiRequest {
         sessions: &Arc<BrowserSessions>,
     ) -> Result<Self, ApiError> {
         let session = sessions.session(Login::of(&parts.headers))?;
+        // Cached responses must not outlive a token.
+        if matches!(session.login, Some(Login::Token(_))) {
+            session.outline().await?;
+        }
         Ok(Self { session, query: Query::parse(parts.uri.query().unwrap_or_default()) })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use axum::http::header::AUTHORIZATION;
+    use base64::Engine;
+    use base64::engine::general_purpose::STANDARD;
+
     use super::*;
 
     fn headers(authorization: &str) -> HeaderMap {
@@ -395,9 +394,9 @@ mod tests {
     #[test]
     fn a_browsers_login_is_read_and_kept_out_of_logs() {
         let login = Login::of(&of("jiří")).unwrap();
-        assert_eq!((&*login.user, &*login.password), ("jiří", "pass:word"));
+        assert_eq!(login, Login::Password { user: "jiří".into(), password: "pass:word".into() });
         assert!(!format!("{login:?}").contains("word"));
-        for none in ["Bearer YTpi", "Basic", "Basic !", "Basic YQ=="] {
+        for none in ["Digest YTpi", "Basic", "Basic !", "Basic YQ=="] {
             assert_eq!(Login::of(&headers(none)), None, "{none}");
         }
     }
@@ -405,7 +404,7 @@ mod tests {
     #[tokio::test]
     async fn each_login_has_a_client_of_its_own_until_others_need_the_place() {
         let sessions =
-            BrowserSessions::new(Box::new(|_| Client::connect("127.0.0.1:1")), Settings::default());
+            Arc::new(BrowserSessions::new(Box::new(|_| Client::connect("127.0.0.1:1")), Settings::default()));
         let visit = |user: &str| sessions.session(Login::of(&of(user))).unwrap();
         let alice = visit("alice");
         assert!(Arc::ptr_eq(&alice, &visit("alice")) && !Arc::ptr_eq(&alice, &visit("bob")));

@@ -30,8 +30,8 @@ pub struct ConsoleAccess {
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum LoginPolicy {
     NoLogin,
-    /// User and password.
-    Password,
+    /// A password or a token.
+    Required,
     /// Unknown to this node, which has no gRPC listener.
     Unknown,
     /// A login that the console does not support, with the explanation.
@@ -103,23 +103,26 @@ fn registry_options(config: &Config) -> Option<RegistryOptions> {
         user_info: registry.user_info.as_deref().cloned(),
         truststore: registry.truststore,
         keystore: registry.keystore,
+        proxy: registry.proxy,
     })
 }
 
 fn login_policy(config: &SecurityConfig) -> LoginPolicy {
     let Some(ListenerSecurity { tls, mechanisms, .. }) = config.listeners.get(&ListenerName::Grpc) else {
-        return if config.authorizer { LoginPolicy::Password } else { LoginPolicy::Unknown };
+        return if config.authorizer { LoginPolicy::Required } else { LoginPolicy::Unknown };
     };
     if tls.as_ref().is_some_and(|tls| tls.client_auth == ClientAuth::Required) {
         let why = "the GRPC listener requires client certificates, which the console cannot present for \
                    its users: enable SASL there (`GRPC:SASL_SSL` in `listener.security.protocol.map`)";
         return LoginPolicy::Unsupported(why.into());
     }
-    if !mechanisms.is_empty() && !mechanisms.contains(&Mechanism::Plain) {
-        let why = "nobody can log in to the console: PLAIN is not among the `sasl.enabled.mechanisms` of the GRPC listener";
+    if !mechanisms.is_empty()
+        && !mechanisms.iter().any(|it| matches!(it, Mechanism::Plain | Mechanism::OAuthBearer))
+    {
+        let why = "nobody can log in to the console: PLAIN is not among the `sasl.enabled.mechanisms` of the GRPC listener, nor is OAUTHBEARER";
         return LoginPolicy::Unsupported(why.into());
     }
-    if config.authorizer || !mechanisms.is_empty() { LoginPolicy::Password } else { LoginPolicy::NoLogin }
+    if config.authorizer || !mechanisms.is_empty() { LoginPolicy::Required } else { LoginPolicy::NoLogin }
 }
 
 impl LoginPolicy {
@@ -130,10 +133,13 @@ impl LoginPolicy {
             (Self::Unsupported(why), _) => {
                 Err(ClientError::new(ErrorCode::UnsupportedSaslMechanism, why.clone()))
             }
-            (Self::Password, None) => Err(unknown("log in with a user's name and password".into())),
+            (Self::Required, None) => Err(unknown("log in with a user's name and password".into())),
             // A login that is not required may be meant for a proxy: it is not sent to brokers.
             (Self::NoLogin, _) | (Self::Unknown, None) => Ok(security),
-            (Self::Password | Self::Unknown, Some(Login { user, password })) => {
+            (Self::Required | Self::Unknown, Some(Login::Token(token))) => {
+                security.with_token(token).map_err(|error| unknown(error.to_string()))
+            }
+            (Self::Required | Self::Unknown, Some(Login::Password { user, password })) => {
                 security.with_password(user, password).map_err(|error| unknown(error.to_string()))
             }
         }
@@ -187,8 +193,8 @@ mod tests {
             |grpc| format!("{TLS}listener.security.protocol.map = [\"GRPC:{grpc}\", \"CONTROLLER:SSL\"]\n");
         assert_eq!(policy_of(""), LoginPolicy::NoLogin);
         assert_eq!(policy_of(&map("SSL")), LoginPolicy::NoLogin);
-        assert_eq!(policy_of(&map("SASL_SSL")), LoginPolicy::Password);
-        assert_eq!(policy_of(&format!("{}{RULES}", map("SSL"))), LoginPolicy::Password);
+        assert_eq!(policy_of(&map("SASL_SSL")), LoginPolicy::Required);
+        assert_eq!(policy_of(&format!("{}{RULES}", map("SSL"))), LoginPolicy::Required);
         for (grpc, more, why) in [
             ("SASL_SSL", "sasl.enabled.mechanisms = \"SCRAM-SHA-512\"\n", "PLAIN is not among"),
             ("SSL", "ssl.client.auth = \"required\"\n", "requires client certificates"),
@@ -200,25 +206,25 @@ mod tests {
         }
         let controller = "process.roles = [\"controller\"]\n";
         assert_eq!(policy_of(controller), LoginPolicy::Unknown);
-        assert_eq!(policy_of(&format!("{controller}{RULES}")), LoginPolicy::Password);
+        assert_eq!(policy_of(&format!("{controller}{RULES}")), LoginPolicy::Required);
     }
 
     #[test]
     fn users_never_have_the_nodes_permissions() {
-        let login = |user: &str| Login { user: user.into(), password: "secret".into() };
+        let login = |user: &str| Login::Password { user: user.into(), password: "secret".into() };
         let apply = |policy: LoginPolicy, login: Option<&Login>| {
             let applied = policy.apply(Security::trusted_network(), login);
             applied.map(|security| format!("{security:?}")).map_err(|error| error.code())
         };
-        assert_eq!(apply(LoginPolicy::Password, None), Err(ErrorCode::SaslAuthenticationFailed));
+        assert_eq!(apply(LoginPolicy::Required, None), Err(ErrorCode::SaslAuthenticationFailed));
         assert_eq!(
-            apply(LoginPolicy::Password, Some(&login("a:b"))),
+            apply(LoginPolicy::Required, Some(&login("a:b"))),
             Err(ErrorCode::SaslAuthenticationFailed)
         );
         let closed = LoginPolicy::Unsupported("no".into());
         assert_eq!(apply(closed, Some(&login("alice"))), Err(ErrorCode::UnsupportedSaslMechanism));
         for (policy, is_sent) in
-            [(LoginPolicy::NoLogin, false), (LoginPolicy::Unknown, true), (LoginPolicy::Password, true)]
+            [(LoginPolicy::NoLogin, false), (LoginPolicy::Unknown, true), (LoginPolicy::Required, true)]
         {
             let with = apply(policy, Some(&login("alice"))).unwrap();
             assert_eq!(with.contains("alice"), is_sent, "{with}");

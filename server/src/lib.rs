@@ -7,6 +7,7 @@ mod diagnostics;
 mod disk_metrics;
 mod file_access;
 mod healing_metrics;
+mod issuers;
 mod listeners;
 mod metrics;
 mod mounts;

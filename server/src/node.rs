@@ -211,6 +211,10 @@ async fn start(
     let mut components = Vec::new();
     let mut watchers = Vec::new();
     metrics.source(move || metrics::access(&rules));
+    let key_dir = config.storage.log_dirs.iter().find(|dir| !unmounted_dirs.contains(dir));
+    watchers.extend(security.issuers.spawn_readers(key_dir));
+    let issuers = security.issuers.clone();
+    metrics.source(move || issuers.samples());
     if !certificates.is_empty() {
         let shown = certificates.clone();
         metrics.source(move || shown.samples());
@@ -270,6 +274,7 @@ async fn start(
                     return Err(error);
                 }
             };
+            watchers.extend(security.issuers.spawn_writers(broker.state(), key_dir));
             for (name, listener) in client_grpc {
                 let listener = certificates.secure(&name, listener);
                 broker.serve_grpc_clients(security.listener_access(&name, &access), listener);
@@ -303,7 +308,10 @@ async fn start(
     if let Some(component) = broker_health {
         components.push(component.clone());
         let (watched, counted) = (broker.clone(), broker.clone());
-        watchers.push(watch_readiness(component, move || watched.read(BrokerHandle::ready)));
+        let issuers = security.issuers.clone();
+        watchers.push(watch_readiness(component, move || {
+            Some(watched.read(BrokerHandle::ready)?.and(issuers.readiness()))
+        }));
         metrics.source(move || counted.read(metrics::broker).unwrap_or_default());
         let (measured, shown) = (DiskMetrics::default(), broker.clone());
         watchers.push(tokio::spawn(measure(broker.clone(), measured.clone())));

@@ -6,8 +6,8 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use vltava_access::{
-    Access, AccessSettings, Caller, ConfiguredUsers, InvalidKeySource, KeySource, ListenerAccess, Operation,
-    Resource, TokenSettings, authorise,
+    Access, AccessSettings, AuthenticatedUser, Caller, ConfiguredUsers, InvalidKeySource, ListenerAccess,
+    Operation, Resource, TokenGroups, authorise,
 };
 use vltava_controller::FirstUser;
 use vltava_kerberos::{Acceptor, KerberosError};
@@ -19,10 +19,11 @@ use vltava_security::acls;
 use vltava_security::principal::Principal;
 use vltava_security::quotas::Windows;
 use vltava_security::sasl::scram::{self, ScramCredentialError};
-use vltava_security::sasl::{LoginFailure, MalformedMessage, Mechanism};
+use vltava_security::sasl::{MalformedMessage, Mechanism};
 use vltava_transport::ClientAuth;
 
 use super::certificates::{CertificateError, Certificates, UnreachableListener};
+use super::issuers::Issuers;
 
 /// An error that is found only when the files and values of a valid config are used.
 #[derive(Debug, thiserror::Error)]
@@ -46,6 +47,8 @@ pub enum SecurityError {
     Console(#[from] vltava_client::SecurityError),
     #[error("`sasl.oauthbearer.jwks.endpoint.url`: {0}")]
     Keys(#[from] InvalidKeySource),
+    #[error("the identity provider's truststore: {0}")]
+    ProviderTruststore(vltava_transport::TlsError),
     #[error("`first.user.password`: {0}")]
     Password(#[from] ScramCredentialError),
     #[error("`first.user.name`: {0}")]
@@ -60,6 +63,7 @@ pub struct Security {
     users: BTreeMap<ListenerName, ConfiguredUsers>,
     acceptors: BTreeMap<ListenerName, Arc<Acceptor>>,
     pub certificates: Certificates,
+    pub issuers: Issuers,
     /// In addition to the warnings of the config file.
     pub warnings: Vec<String>,
 }
@@ -105,6 +109,8 @@ impl Security {
                 acceptor.warnings(&address.host).iter().map(|warning| format!("GSSAPI on {name}: {warning}")),
             );
         }
+        let issuers = Issuers::new(&security)?;
+        warnings.extend(issuers.warnings(&security).map_err(SecurityError::ProviderTruststore)?);
         let first_user = security.first_user.as_ref().filter(|_| config.roles.controller());
         let users = security
             .listeners
@@ -113,7 +119,8 @@ impl Security {
         Ok(Self {
             users: users.collect::<Result<_, ScramCredentialError>>()?,
             acceptors,
-            settings: settings(&security)?,
+            settings: settings(&security, &issuers),
+            issuers,
             first_user: first_user.map(hash_first_user).transpose()?,
             certificates,
             warnings,
@@ -123,9 +130,6 @@ impl Security {
 
     /// Creates the permission checks. Controller and broker have one each, since each follows the metadata by
     /// itself.
-    ///
-    /// # Panics
-    /// Outside a runtime.
     pub fn access(&self) -> Arc<Access> {
         Access::new(self.settings.clone())
     }
@@ -138,6 +142,7 @@ impl Security {
             mechanisms: listener.map(|listener| listener.mechanisms.clone()).unwrap_or_default(),
             users: self.users.get(name).cloned().unwrap_or_default(),
             kerberos: self.acceptors.get(name).cloned(),
+            issuer: self.issuers.of(name),
             names: listener.map(|listener| listener.names.clone()).unwrap_or_default(),
             access: access.clone(),
         }
@@ -169,7 +174,7 @@ async fn log_in(
     listener_access: &ListenerAccess,
     host: IpAddr,
     authorization: &str,
-) -> Result<Principal, AccessDenial> {
+) -> Result<AuthenticatedUser, AccessDenial> {
     let is_token = authorization.get(..6).is_some_and(|scheme| scheme.eq_ignore_ascii_case("Bearer"));
     let mechanism = if is_token { Mechanism::OAuthBearer } else { Mechanism::Plain };
     if !listener_access.mechanisms.contains(&mechanism) {
@@ -178,9 +183,9 @@ async fn log_in(
         listener_access.audit_login(host, mechanism, Err(&reason.into()));
         return Err(AccessDenial::MechanismDisabled(mechanism.name()));
     }
-    match listener_access.access.authenticate(authorization, &listener_access.users).await {
-        Ok(login) => Ok(Principal::user(&login.name)),
-        Err(LoginFailure::Busy) => Err(AccessDenial::Unavailable),
+    match listener_access.authenticate(authorization).await {
+        Ok(login) => Ok(login),
+        Err(refusal) if refusal.is_retriable() => Err(AccessDenial::Unavailable),
         Err(refusal) => {
             listener_access.audit_login(host, mechanism, Err(&refusal));
             Err(AccessDenial::Unauthenticated)
@@ -195,8 +200,13 @@ async fn authorise_metrics(
     authorization: Option<&str>,
 ) -> Result<(), AccessDenial> {
     let host = peer.address.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |address| address.to_canonical());
+    let mut groups = None;
     let principal = match (authorization, &peer.certificate) {
-        (Some(authorization), _) => log_in(listener_access, host, authorization).await?,
+        (Some(authorization), _) => {
+            let user = log_in(listener_access, host, authorization).await?;
+            groups = user.claims.map(TokenGroups::new);
+            Principal::user(&user.name)
+        }
         (None, Some(subject)) => {
             listener_access.principal_of(Some(subject)).map_err(|_| AccessDenial::Unauthenticated)?
         }
@@ -204,6 +214,7 @@ async fn authorise_metrics(
     };
     let caller = Caller {
         principal,
+        groups,
         client_id: None,
         listener: listener_access.listener.clone(),
         host,
@@ -231,26 +242,18 @@ fn open_acceptors(config: &SecurityConfig) -> Result<BTreeMap<ListenerName, Arc<
     Ok(acceptors)
 }
 
-fn settings(config: &SecurityConfig) -> Result<AccessSettings, InvalidKeySource> {
-    let tokens = config.tokens.as_ref().map(|tokens| {
-        Ok(TokenSettings {
-            source: tokens.keys.parse::<KeySource>()?,
-            truststore: tokens.truststore.clone(),
-            refresh: tokens.refresh,
-            rules: tokens.rules.clone(),
-        })
-    });
-    Ok(AccessSettings {
+fn settings(config: &SecurityConfig, issuers: &Issuers) -> AccessSettings {
+    AccessSettings {
         acls: acls::AuthorizerSettings {
             enabled: config.authorizer,
             super_users: config.super_users.clone(),
             allow_if_no_acl: config.allow_if_no_acl,
         },
-        tokens: tokens.transpose()?,
+        issuers: issuers.all.clone(),
         session_max: config.session_max,
         audit_allowed: config.audit_allowed,
         quota_windows: Windows { count: config.quota_window_count, length: config.quota_window },
-    })
+    }
 }
 
 /// Why a node with this certificate would not be a super user on others with the same settings; `None` if it

@@ -10,6 +10,8 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("proto", &["model"]),
     ("crates/threads", &[]),
     ("crates/transport", &["model"]),
+    ("crates/client-config", &["transport", "model"]),
+    ("crates/web", &["client-config", "transport", "model"]),
     ("crates/storage", &[]),
     ("raft-store", &["storage", "threads", "model"]),
     ("crates/metadata", &["proto", "model"]),
@@ -22,19 +24,21 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("crates/schedule", &["storage", "model"]),
     ("crates/remote-log", &["commitlog", "storage", "threads", "model"]),
     ("crates/filter", &["proto", "model"]),
-    ("crates/schemas", &["transport", "model"]),
+    ("crates/schemas", &["web", "transport", "model"]),
     ("crates/registry", &[]),
     ("crates/security", &["model"]),
     ("crates/kerberos", &["security", "threads"]),
-    ("crates/client-config", &["transport", "model"]),
     (
         "crates/kafka-client",
-        &["client-config", "kafka", "kerberos", "security", "threads", "transport", "model"],
+        &["web", "client-config", "kafka", "kerberos", "security", "threads", "transport", "model"],
     ),
     ("crates/telemetry", &["proto", "model"]),
     ("crates/planner", &["model"]),
     ("crates/healing", &["planner", "metadata", "proto", "model"]),
-    ("crates/access", &["kerberos", "security", "metadata", "threads", "transport", "model"]),
+    (
+        "crates/access",
+        &["web", "storage", "kerberos", "security", "metadata", "threads", "transport", "model"],
+    ),
     (
         "controller",
         &[
@@ -62,7 +66,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("broker/kafka", &["broker-services", "broker-core", "broker-testing"]),
     ("broker/grpc", &["broker-services", "broker-core", "broker-testing"]),
     ("broker", &["broker-grpc", "broker-kafka", "broker-services", "broker-core"]),
-    ("client", &["client-config", "transport", "proto", "model"]),
+    ("client", &["web", "client-config", "transport", "proto", "model"]),
     ("crates/backup", &["client", "mirror", "registry", "remote-log", "commitlog", "proto", "model"]),
     ("crates/migration", &["kafka-client", "mirror", "registry", "schedule", "metadata", "proto", "model"]),
     ("crates/deploy", &["transport"]),
@@ -73,6 +77,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     (
         "cli/commands",
         &[
+            "web",
             "health",
             "backup",
             "query",

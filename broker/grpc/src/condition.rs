@@ -195,6 +195,8 @@ fn describe_local(services: &Services) -> BrokerCondition {
         retention_hold: hold.map(|hold| hold.to_string()),
         clock_hold: hold.map_or(v1::ClockHold::Unspecified, clock_hold).into(),
         limits: limit_usage::collect(services),
+        signing_keys: state.access().issuers().iter().map(|issuer| signing_keys(issuer)).collect(),
+        inactive_group_acls: state.access().inactive_group_acls() as u32,
         certificates: (state.options.certificates)().into_iter().map(certificate_expiry).collect(),
         filling_directories: disks::filling(state).into_iter().map(filling_directory).collect(),
         abandoned_groups: services.groups.lags.load().abandoned(now_ms, state.image().mirrors()),
@@ -271,6 +273,18 @@ fn throttled_client(client: ThrottledClient) -> v1::ThrottledClient {
 
 fn filling_directory((path, full_in): (std::path::PathBuf, Duration)) -> FillingDirectory {
     FillingDirectory { path: path.display().to_string(), full_in_seconds: full_in.as_secs() }
+}
+
+fn signing_keys(issuer: &vltava_access::Issuer) -> v1::SigningKeys {
+    let status = issuer.status();
+    v1::SigningKeys {
+        source: issuer.settings.source.to_string(),
+        age_ms: status.age.map(|age| age.as_millis() as u64),
+        max_age_ms: issuer.settings.max_age.as_millis() as u64,
+        error: status.error.unwrap_or_default(),
+        is_required: issuer.settings.is_required,
+        uses_node_truststore: status.uses_node_truststore,
+    }
 }
 
 fn certificate_expiry((listener, end): (String, std::time::SystemTime)) -> CertificateExpiry {

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
-use vltava_access::{Caller, ListenerAccess};
+use vltava_access::{Caller, ListenerAccess, TokenGroups};
 use vltava_broker_core::configs;
 use vltava_kafka::messages::api_versions_response::ApiVersionsResponse;
 use vltava_kafka::messages::sasl_authenticate_request::SaslAuthenticateRequest;
@@ -39,7 +39,7 @@ use super::versions;
 /// For the handshake and the login together.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The longest request before a login, in bytes: tokens have up to 32 KiB, and Kerberos tickets 48,000.
+/// The longest request before a login, in bytes: tokens have up to 60 KiB, and Kerberos tickets 48,000.
 const LOGIN_REQUEST_MAX: usize = 64 * 1024;
 
 /// The first byte of a Kerberos client's first token. No API key begins with it.
@@ -148,6 +148,7 @@ async fn admit(
         connection: Caller::next_connection(),
         open_connection: connection.open_connection().cloned(),
         expires: None,
+        groups: None,
         session: None,
         access: listener_access.access.clone(),
     };
@@ -211,7 +212,8 @@ async fn log_in(
         connection.flush().await?;
         match next {
             LoginAction::Continue => {}
-            LoginAction::Accept(session) => {
+            LoginAction::Accept(mut session) => {
+                caller.groups = session.claims.take().map(TokenGroups::new);
                 caller.principal = session.principal.clone();
                 caller.expires = session.expires;
                 caller.session = listener_access.session(session.principal.name(), session.mechanism);
@@ -316,7 +318,7 @@ async fn step(
         let (response, next) = login::unexpected();
         return (Some(response), next);
     };
-    let step = listener_access.access.step(exchange, message, &listener_access.users).await;
+    let step = listener_access.step(exchange, message).await;
     match &step {
         ExchangeStep::Continue { .. } => {}
         ExchangeStep::Done { name, .. } => listener_access.audit_login(host, mechanism, Ok(name)),

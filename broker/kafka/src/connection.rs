@@ -232,7 +232,8 @@ impl ConnectionState {
                 };
                 return (Box::pin(delayed), Some(cause));
             }
-            LoginAction::Accept(session) => {
+            LoginAction::Accept(mut session) => {
+                self.caller.groups = session.claims.take().map(vltava_access::TokenGroups::new);
                 self.caller.expires = session.expires;
                 self.reauthentication.renewed(session);
             }

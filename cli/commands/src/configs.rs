@@ -169,7 +169,9 @@ pub async fn run(args: ConfigsArgs, context: &Context) -> CliResult {
             };
             let is_route_changed = request.set.contains_key(DELIVER_TO.name());
             schedule_warnings::unset_target(&admin, &view.name, &request).await;
+            let group_acls = crate::acls::groups::affected_by(&admin, &request).await?;
             admin.alter_configs(request).await?;
+            eprint!("{group_acls}");
             if is_route_changed && !validate_only {
                 schedule_warnings::partition_counts(&admin, &view.name).await;
             }

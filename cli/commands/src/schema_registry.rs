@@ -10,7 +10,7 @@ use vltava_client::security::read_properties;
 use vltava_schemas::RegistryOptions;
 use vltava_schemas::client::{RegistryClient, RegistryError};
 use vltava_search::ClusterRegistry;
-use vltava_transport::{ClientTls, ClientTlsOptions, Pem, StorePasswords, WebAddress};
+use vltava_transport::{ClientTls, ClientTlsOptions, Pem, ProxyAddress, StorePasswords, WebAddress};
 
 use crate::context::Context;
 use crate::exit::{CliError, CliResult, Failure};
@@ -20,6 +20,7 @@ use crate::{client, files};
 /// Not a flag, since other users can read command lines.
 const USER_INFO: &str = "VLTAVA_SCHEMA_REGISTRY_USER_INFO";
 const URL_PROPERTY: &str = "schema.registry.url";
+const PROXY_PROPERTY: &str = "schema.registry.proxy.url";
 /// Without `--timeout`: long enough for a new leader of `_schemas` to take over.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -97,9 +98,15 @@ impl RegistryProperties {
     }
 
     pub fn of_file(file: &Path) -> CliResult<Self> {
-        read_properties(&files::read_properties(file)?)
-            .map(Self)
-            .map_err(|error| CliError::usage(format!("{}: {error}", file.display())))
+        let invalid = |error: &dyn fmt::Display| CliError::usage(format!("{}: {error}", file.display()));
+        let properties =
+            Self(read_properties(&files::read_properties(file)?).map_err(|error| invalid(&error))?);
+        properties
+            .get(PROXY_PROPERTY)
+            .map(str::parse::<ProxyAddress>)
+            .transpose()
+            .map_err(|error| invalid(&error))?;
+        Ok(properties)
     }
 
     /// An unusable value, such as the placeholder in a template, is reported but does not stop the command.
@@ -135,6 +142,7 @@ impl RegistryProperties {
             user_info: std::env::var(USER_INFO).ok().or(user_info.map(str::to_owned)),
             truststore: self.store("truststore", directory),
             keystore: self.store("keystore", directory),
+            proxy: self.get(PROXY_PROPERTY).and_then(|text| text.parse().ok()),
         }
     }
 

@@ -90,6 +90,11 @@ fn login_error(security: &Security, address: &str, reason: &str) -> ClientError 
     let what = match security.credentials.identity() {
         Some(Identity::User(name)) => format!("the login of user '{name}'"),
         Some(Identity::Token) => "the token".to_owned(),
+        #[cfg(feature = "oauth")]
+        None if security.tokens.is_some() => {
+            let message = format!("the OAuth login at {address} failed: {reason}");
+            return ClientError::new(ErrorCode::SaslAuthenticationFailed, message);
+        }
         None => "a client without user and password".to_owned(),
     };
     ClientError::new(ErrorCode::SaslAuthenticationFailed, format!("{address} refuses {what}: {reason}"))

@@ -3,6 +3,7 @@
 //! | module | holds |
 //! |---|---|
 //! | `credentials` | the `authorization` header of each call |
+//! | `token_channel` | tokens from an identity provider |
 //! | `tls_options` | keys and certificates |
 //! | `diagnosis` | recognises security errors, for which a retry doesn't help |
 //! | `tls_probe` | checks whether a server speaks TLS |
@@ -13,6 +14,8 @@ mod diagnosis;
 mod tests;
 mod tls_options;
 mod tls_probe;
+#[cfg(feature = "oauth")]
+mod token_channel;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -20,7 +23,9 @@ use std::path::Path;
 pub use credentials::Credentials;
 pub(crate) use diagnosis::{diagnose, from_status};
 pub use tls_options::{ClientTlsOptions, Pem};
-use vltava_client_config::{InvalidProperty, Sasl};
+#[cfg(feature = "oauth")]
+pub(crate) use token_channel::TokenChannel;
+use vltava_client_config::{InvalidProperty, Sasl, TokenSource};
 use vltava_transport::{ClientTls, Dialer, TlsError};
 
 /// A client's TLS settings and credentials. Clones share them. The default has neither.
@@ -42,6 +47,8 @@ use vltava_transport::{ClientTls, Dialer, TlsError};
 pub struct Security {
     pub(crate) dialer: Dialer,
     pub(crate) credentials: Credentials,
+    #[cfg(feature = "oauth")]
+    pub(crate) tokens: Option<std::sync::Arc<vltava_web::TokenClient>>,
     tls: Option<ClientTls>,
     /// Whether passwords and tokens may go over connections that are not encrypted.
     is_network_trusted: bool,
@@ -116,7 +123,12 @@ impl Security {
                            that the network can be trusted (SASL_PLAINTEXT)";
             return Err(SecurityError::Unusable(message.into()));
         }
-        Ok(Self { credentials, ..self })
+        Ok(Self {
+            credentials,
+            #[cfg(feature = "oauth")]
+            tokens: None,
+            ..self
+        })
     }
 
     /// Parses the text of a file as Kafka's tools take it with `--command-config`. Relative paths are
@@ -131,7 +143,8 @@ impl Security {
     /// | `ssl.endpoint.identification.algorithm` | empty: servers' names are not compared with their certificates |
     /// | `sasl.mechanism` | `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512` or `OAUTHBEARER` |
     /// | `sasl.jaas.config`, or `sasl.username` and `sasl.password` | user and password |
-    /// | `sasl.oauthbearer.token.endpoint.url` | `file:` and the path of a token |
+    /// | `sasl.oauthbearer.token.endpoint.url` | `file:` and the path of a token; with the feature `oauth`, also a provider's token endpoint |
+    /// | `sasl.oauthbearer.client.credentials.client.id` and `.secret`, `sasl.oauthbearer.scope` | the client at that provider |
     ///
     /// Other properties are ignored, except for misspelt ones of these.
     ///
@@ -147,7 +160,17 @@ impl Security {
         match settings.sasl {
             Some(Sasl::Password { user, password, .. }) => security.with_password(&user, &password),
             // Vltava's brokers have no use for SASL extensions.
-            Some(Sasl::Token { file, .. }) => security.with(Credentials::token_file(file)?),
+            Some(Sasl::Token { source: TokenSource::File(file), .. }) => {
+                security.with(Credentials::token_file(file)?)
+            }
+            #[cfg(feature = "oauth")]
+            Some(Sasl::Token { source: TokenSource::Provider(client), .. }) => {
+                Ok(Self { tokens: Some(vltava_web::TokenClient::new(*client)), ..security })
+            }
+            #[cfg(not(feature = "oauth"))]
+            Some(Sasl::Token { .. }) => Err(SecurityError::Unusable(
+                "a client id and secret need the Cargo feature `oauth` of vltava-client".into(),
+            )),
             Some(Sasl::Kerberos { .. }) => Err(SecurityError::Unusable(
                 "gRPC has no Kerberos (GSSAPI): use a client certificate, a password or a token".into(),
             )),

@@ -33,6 +33,7 @@ use vltava_health::permissions::{Decision, Resource};
 use vltava_health::shell::CommandLine;
 use vltava_model::access::AclOperation;
 
+use crate::login::csrf_token;
 use crate::response::{ApiError, Json};
 use crate::sessions::{ApiRequest, BrowserSession};
 
@@ -94,7 +95,7 @@ pub async fn handle(
     body: Bytes,
 ) -> Result<Json<Report>, ApiError> {
     let token = headers.get(TOKEN).map(|token| token.as_bytes()).unwrap_or_default();
-    if !bool::from(token.ct_eq(session.token.as_bytes())) {
+    if token.is_empty() || !bool::from(token.ct_eq(csrf_token(&session.outline().await?.access).as_bytes())) {
         return Err(ApiError::Refused(
             "The request lacks this console's token: try again, or reload the page.",
         ));

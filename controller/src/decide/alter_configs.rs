@@ -241,6 +241,7 @@ const fn streams_config(key: &'static configs::ConfigKey) -> GatedConfig {
 const FORMER_MESSAGE_MAX_BYTES: u64 = 100 << 20;
 
 const GATED_CONFIGS: &[GatedConfig] = &[
+    GatedConfig { key: &table::GROUPS_CLAIM, level: Level::TOKEN_GROUPS, is_readable: |_, _| false },
     gated(&table::COMPRESSION_TYPE, Level::COMPRESSION),
     gated(&table::CLEANUP_POLICY, Level::COMPACTION),
     gated(&table::DELETE_RETENTION_MS, Level::COMPACTION),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tonic::{Request, Response, Status};
-use vltava_model::configs::table::KERBEROS_PRINCIPAL_RULES;
+use vltava_model::configs::table::maps_principals;
 use vltava_model::{DirectoryId, ErrorCode, NodeId};
 use vltava_proto::status;
 use vltava_proto::v1::admin_server::Admin;
@@ -126,9 +126,8 @@ impl Admin for AdminService {
         &self,
         request: Request<AlterConfigsRequest>,
     ) -> Result<Response<AlterConfigsResponse>, Status> {
-        // These rules can make any Kerberos client a super user.
         let change = request.get_ref();
-        if change.set.keys().chain(&change.clear).any(|name| name == KERBEROS_PRINCIPAL_RULES.name()) {
+        if change.set.keys().chain(&change.clear).any(|name| maps_principals(name)) {
             admit(&request, Operation::Alter)?;
         }
         decide!(self, request, alter_configs, AlterConfigs, delivery_author::of_changed_configs)

@@ -8,13 +8,14 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, Guard};
 use vltava_metadata::AccessImage;
 use vltava_model::access::Acl;
-use vltava_security::acls::{self, Authorizer, Decision, DecisionReason};
+use vltava_model::access::acl::GROUP_PREFIX;
+use vltava_security::acls::{self, Authorizer, Decision, DecisionReason, Requester};
 use vltava_security::principal::Principal;
 use vltava_security::quotas::{QuotaLimits, Windows};
 use vltava_security::sasl::PasswordVerifier;
 
 use crate::audit::Audit;
-use crate::keys::{Keys, TokenSettings};
+use crate::issuer::Issuer;
 use crate::logins::Logins;
 use crate::quotas::Usage;
 use crate::sessions::Sessions;
@@ -26,8 +27,8 @@ use crate::{Caller, Operation, Resource};
 pub struct AccessSettings {
     /// Settings of the authorizer.
     pub acls: acls::AuthorizerSettings,
-    /// How tokens are checked; `None` if they are refused.
-    pub tokens: Option<TokenSettings>,
+    /// The identity providers of all listeners.
+    pub issuers: Vec<Arc<Issuer>>,
     /// `connections.max.reauth.ms`: how long a login is good for.
     pub session_max: Option<Duration>,
     /// Whether the audit log also shows allowed requests.
@@ -46,7 +47,6 @@ vltava_model::send_and_sync! {
         pub(crate) audit: Arc<Audit>,
         pub(crate) logins: Logins,
         pub(crate) sessions: Sessions,
-        pub(crate) keys: Option<Keys>,
         pub(crate) usage: Usage,
         pub(crate) unauthenticated: UnauthenticatedCounts,
     }
@@ -86,9 +86,6 @@ pub struct AccessCounters {
 impl Access {
     /// Until the first call of [`Self::apply_metadata`], only super users and users with tokens are admitted.
     /// All others are told to try again.
-    ///
-    /// # Panics
-    /// Outside of a runtime, if tokens are accepted: a task reads their keys.
     pub fn new(settings: AccessSettings) -> Arc<Self> {
         Self::build(settings, rand::random(), false)
     }
@@ -128,7 +125,6 @@ impl Access {
             audit: Arc::new(Audit::new(settings.audit_allowed)),
             logins,
             sessions: Sessions::default(),
-            keys: settings.tokens.clone().map(Keys::new),
             usage: Usage::new(settings.quota_windows),
             unauthenticated: UnauthenticatedCounts::default(),
             settings,
@@ -181,12 +177,26 @@ impl Access {
     ) -> ExplainedDecision {
         let rules = self.rules();
         let Decision { allowed, reason } =
-            rules.authorizer.decide(principal, host, operation, resource.kind(), resource.name());
+            rules.authorizer.decide(principal.into(), host, operation, resource.kind(), resource.name());
         let acl = match reason {
             DecisionReason::Acl(acl) => Some(acl.clone()),
             _ => None,
         };
         ExplainedDecision { allowed, reason: reason.to_string(), acl }
+    }
+
+    pub fn issuers(&self) -> &[Arc<Issuer>] {
+        &self.settings.issuers
+    }
+
+    /// It includes those that the command line of release 0.5.0 stored for `User:Group:NAME`.
+    pub fn inactive_group_acls(&self) -> usize {
+        let image = self.rules().image.clone();
+        let is_inactive = |acl: &&Acl| match acl.principal.strip_prefix("User:") {
+            Some(name) => name.starts_with(GROUP_PREFIX),
+            None => acl.principal.starts_with(GROUP_PREFIX) && image.groups_claim().is_none(),
+        };
+        image.acls().filter(is_inactive).count()
     }
 
     /// The counters for `/metrics`.
@@ -206,7 +216,18 @@ impl Access {
 
 impl Rules {
     pub fn decide(&self, caller: &Caller, operation: Operation, resource: &Resource<'_>) -> Decision<'_> {
-        self.authorizer.decide(&caller.principal, caller.host, operation, resource.kind(), resource.name())
+        self.with_groups(caller, |requester| {
+            self.authorizer.decide(requester, caller.host, operation, resource.kind(), resource.name())
+        })
+    }
+
+    pub fn with_groups<T>(&self, caller: &Caller, decide: impl FnOnce(Requester<'_>) -> T) -> T {
+        match caller.groups.as_ref().zip(self.image.groups_claim()) {
+            Some((groups, claim)) => {
+                decide(Requester { user: &caller.principal, groups: groups.in_claim(claim).as_deref() })
+            }
+            None => decide(Requester::from(&caller.principal)),
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use vltava_security::principal::Principal;
 use vltava_transport::OpenConnection;
 
 use crate::access::Rules;
-use crate::{Access, Operation, Session};
+use crate::{Access, Operation, Session, TokenGroups};
 
 /// The host of callers without an address.
 pub(crate) const UNKNOWN_HOST: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
@@ -23,6 +23,8 @@ pub(crate) const UNKNOWN_HOST: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
 #[derive(Clone, Debug)]
 pub struct Caller {
     pub principal: Principal,
+    /// Set if the caller has logged in with a token.
+    pub groups: Option<TokenGroups>,
     /// The client's own name for itself, if the protocol has one.
     pub client_id: Option<Arc<str>>,
     pub listener: Arc<str>,
@@ -51,6 +53,7 @@ static NODE: LazyLock<Caller> = LazyLock::new(|| Caller {
     connection: 0,
     open_connection: None,
     expires: None,
+    groups: None,
     session: None,
     access: Access::for_node(),
 });
@@ -188,8 +191,9 @@ pub fn authorise_any_topic(caller: &Caller, operation: Operation) -> Result<(), 
         return Ok(());
     }
     let rules = caller.access.rules();
-    let decision =
-        rules.authorizer.decide_any(&caller.principal, caller.host, operation, ResourceType::Topic);
+    let decision = rules.with_groups(caller, |requester| {
+        rules.authorizer.decide_any(requester, caller.host, operation, ResourceType::Topic)
+    });
     enforce(caller, &rules, operation, &"any topic", ErrorCode::ClusterAuthorizationFailed, &decision)
 }
 

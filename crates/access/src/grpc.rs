@@ -24,13 +24,15 @@ use tower_layer::Layer;
 use tower_service::Service;
 use vltava_model::{ErrorCode, Refusal};
 use vltava_security::principal::Principal;
-use vltava_security::sasl::{self, Mechanism};
+use vltava_security::sasl::Mechanism;
 use vltava_transport::PeerInfo;
 
 use crate::caller::UNKNOWN_HOST;
 use crate::listener_access::anonymous;
 use crate::logins::mechanism_of;
-use crate::{Access, AuthenticatedUser, Caller, ListenerAccess, Operation, Resource, authorise, may};
+use crate::{
+    Access, AuthenticatedUser, Caller, ListenerAccess, Operation, Resource, TokenGroups, authorise, may,
+};
 
 /// The metadata with the principal for whom a broker calls a controller. Trusted only from callers with the
 /// permission for cluster actions.
@@ -39,6 +41,8 @@ pub const ON_BEHALF: &str = "vltava-on-behalf-bin";
 const ON_BEHALF_HOST: &str = "vltava-on-behalf-host";
 /// The metadata with the client id of that caller.
 const ON_BEHALF_CLIENT: &str = "vltava-on-behalf-client-bin";
+/// The metadata with the groups in the token of that caller.
+const ON_BEHALF_GROUPS: &str = "vltava-on-behalf-groups-bin";
 
 /// The length to which client ids are cut, which is enough to tell clients apart in quotas. Too much metadata
 /// would make the call fail.
@@ -159,6 +163,7 @@ impl ListenerAccess {
             connection: 0,
             open_connection: None,
             expires: expires.and_then(|end| Instant::now().checked_add(remaining(end))),
+            groups: None,
             session: None,
             access: self.access.clone(),
         }
@@ -189,19 +194,23 @@ impl ListenerAccess {
                 self.listener
             )));
         }
-        let AuthenticatedUser { name, expires } =
-            self.access.authenticate(text, &self.users).await.map_err(|refusal| {
+        let AuthenticatedUser { name, expires, claims } =
+            self.authenticate(text).await.map_err(|refusal| {
                 self.audit_login(host, mechanism, Err(&refusal));
-                match (refusal, mechanism) {
-                    (sasl::LoginFailure::Busy, _) => {
+                match mechanism {
+                    _ if refusal.is_retriable() => {
                         Status::unavailable("credentials cannot be verified at the moment: try again")
                     }
-                    (_, Mechanism::OAuthBearer) => Status::unauthenticated("the token is not accepted"),
+                    Mechanism::OAuthBearer => Status::unauthenticated("the token is not accepted"),
                     _ => Status::unauthenticated("the user's name or the password is wrong"),
                 }
             })?;
         let session = self.session(&name, mechanism);
-        Ok(Caller { session, ..self.caller(Principal::user(&name), host, expires) })
+        Ok(Caller {
+            session,
+            groups: claims.map(TokenGroups::new),
+            ..self.caller(Principal::user(&name), host, expires)
+        })
     }
 }
 
@@ -215,6 +224,7 @@ pub fn caller_of<T>(request: &Request<T>) -> Caller {
         connection: 0,
         open_connection: None,
         expires: None,
+        groups: None,
         session: None,
         access: Access::closed(),
     });
@@ -231,6 +241,11 @@ pub fn on_behalf<T>(caller: &Caller, request: &mut Request<T>) {
     metadata.insert_bin(ON_BEHALF, MetadataValue::from_bytes(caller.principal.as_str().as_bytes()));
     let host = caller.host.to_string().parse().expect("an address is ASCII");
     metadata.insert(ON_BEHALF_HOST, host);
+    if let Some(groups) = &caller.groups
+        && let Some(claim) = caller.access.rules().image.groups_claim()
+    {
+        metadata.insert_bin(ON_BEHALF_GROUPS, MetadataValue::from_bytes(&groups.encode(claim)));
+    }
     if let Some(id) = &caller.client_id {
         let id = &id[..id.floor_char_boundary(CLIENT_ID_MAX)];
         metadata.insert_bin(ON_BEHALF_CLIENT, MetadataValue::from_bytes(id.as_bytes()));
@@ -253,7 +268,11 @@ pub fn original_caller<T>(request: &Request<T>) -> Result<Caller, Refusal> {
     };
     let host = metadata.get(ON_BEHALF_HOST).and_then(|host| host.to_str().ok()?.parse().ok());
     let client_id = metadata.get_bin(ON_BEHALF_CLIENT).map(text).transpose()?;
+    let groups = metadata
+        .get_bin(ON_BEHALF_GROUPS)
+        .map(|groups| TokenGroups::decode(&text(groups)?).ok_or_else(malformed));
     Ok(Caller {
+        groups: groups.transpose()?,
         principal: text(principal)?.parse().map_err(|_| malformed())?,
         host: host.ok_or_else(malformed)?,
         client_id: client_id.map(Into::into),

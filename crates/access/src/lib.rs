@@ -12,7 +12,8 @@
 //! | `logins` | logins by SASL and by the header `authorization` |
 //! | `configured_users` | the users in a node's config file |
 //! | `sessions` | logins that outlast a request, and end when their user is deleted |
-//! | `keys`, `source` | the keys that verify tokens, and where they are read from |
+//! | `issuer`, `source`, `stored_keys` | the keys that verify tokens, where they are read from, and their copy on disk |
+//! | `groups` | the groups of a caller with a token |
 //! | `unauthenticated` | the limit on connections that have not logged in |
 //! | `quotas` | quota usage and throttle times |
 //! | `throttled` | recently throttled clients |
@@ -22,15 +23,17 @@ mod access;
 mod audit;
 mod caller;
 mod configured_users;
+mod groups;
 pub mod grpc;
 mod http;
-mod keys;
+mod issuer;
 mod listener_access;
 mod logins;
 mod quotas;
 mod series;
 mod sessions;
 mod source;
+mod stored_keys;
 #[cfg(test)]
 mod testing;
 mod throttled;
@@ -40,8 +43,9 @@ pub use access::{Access, AccessCounters, AccessSettings, ExplainedDecision};
 pub use audit::log_automatic_change;
 pub use caller::{Caller, Resource, authorise, authorise_any_topic, may};
 pub use configured_users::ConfiguredUsers;
+pub use groups::TokenGroups;
 pub use http::HttpLoginError;
-pub use keys::TokenSettings;
+pub use issuer::{Issuer, KeyStatus, TokenSettings};
 pub use listener_access::ListenerAccess;
 pub use logins::AuthenticatedUser;
 pub use sessions::Session;

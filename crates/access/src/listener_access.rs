@@ -7,7 +7,7 @@ use vltava_kerberos::Acceptor;
 use vltava_security::principal::{MappingRules, Principal, UnmappedName};
 use vltava_security::sasl::{LoginFailure, Mechanism};
 
-use crate::{Access, ConfiguredUsers, Session};
+use crate::{Access, ConfiguredUsers, Issuer, Session};
 
 /// The security of one listener.
 #[derive(Clone, Debug)]
@@ -19,6 +19,8 @@ pub struct ListenerAccess {
     pub users: ConfiguredUsers,
     /// Set on a Kafka listener with GSSAPI.
     pub kerberos: Option<Arc<Acceptor>>,
+    /// `None` if tokens are refused.
+    pub issuer: Option<Arc<Issuer>>,
     /// Maps the names in certificates to users.
     pub names: MappingRules,
     /// The rules for all clients of this listener.
@@ -34,6 +36,7 @@ impl ListenerAccess {
             mechanisms,
             users: ConfiguredUsers::default(),
             kerberos: None,
+            issuer: None,
             names,
             access: Access::open(),
         }
@@ -63,7 +66,7 @@ impl ListenerAccess {
     }
 
     /// Writes the result of a login into the audit log. To be called at the end of a login with
-    /// [`Access::step`].
+    /// [`Self::step`].
     pub fn audit_login(&self, host: IpAddr, mechanism: Mechanism, login: Result<&str, &LoginFailure>) {
         self.access.audit.log_login(&self.listener, host, mechanism, login);
     }

@@ -12,12 +12,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
+use vltava_security::sasl::claims::Claims;
 use vltava_security::sasl::{
     Exchange, ExchangeStep, LoginFailure, MalformedMessage, Mechanism, Nonce, PasswordVerifier, ServerContext,
 };
 
 use crate::configured_users::ListenerUsers;
-use crate::{Access, ConfiguredUsers};
+use crate::{Access, ListenerAccess};
 
 /// How many headers with passwords may wait to be checked, so that each is checked within seconds.
 /// Connections with SASL need no limit here, because the number of unauthenticated connections is limited.
@@ -41,6 +42,8 @@ pub struct AuthenticatedUser {
     pub name: String,
     /// When the user has to log in again; `None` for never.
     pub expires: Option<SystemTime>,
+    /// Set for a token.
+    pub claims: Option<Claims>,
 }
 
 impl Logins {
@@ -75,30 +78,30 @@ impl Access {
     pub fn begin(&self, mechanism: Mechanism) -> Exchange {
         Exchange::begin(mechanism, Nonce::new(rand::random()))
     }
+}
 
+impl ListenerAccess {
     /// Processes a client's message. Passwords are hashed outside of the runtime's workers. At the end of a
     /// login, the caller has to write the result into the audit log:
-    /// [`ListenerAccess::audit_login`](crate::ListenerAccess::audit_login).
-    pub async fn step(
-        self: &Arc<Self>,
-        exchange: Exchange,
-        message: Bytes,
-        users: &ConfiguredUsers,
-    ) -> ExchangeStep {
-        let mut step = self.advance(exchange, &message, users).await;
+    /// [`Self::audit_login`].
+    pub async fn step(&self, exchange: Exchange, message: Bytes) -> ExchangeStep {
+        let mut step = self.advance(exchange, &message).await;
         if step.lacks_key()
-            && let Some(keys) = &self.keys
+            && let Some(issuer) = &self.issuer
         {
-            keys.renew().await;
-            step = self.advance(self.begin(Mechanism::OAuthBearer), &message, users).await;
+            step = match issuer.renew().await {
+                Ok(()) => self.advance(self.access.begin(Mechanism::OAuthBearer), &message).await,
+                Err(outage) => ExchangeStep::Refused(outage),
+            };
         }
         match &mut step {
             ExchangeStep::Continue { .. } => {}
             ExchangeStep::Done { session_lifetime, .. } => {
-                *session_lifetime = (*session_lifetime).into_iter().chain(self.settings.session_max).min();
-                self.logins.count(&Ok(()));
+                *session_lifetime =
+                    (*session_lifetime).into_iter().chain(self.access.settings.session_max).min();
+                self.access.logins.count(&Ok(()));
             }
-            ExchangeStep::Refused(refusal) => self.logins.count::<()>(&Err(refusal.clone())),
+            ExchangeStep::Refused(refusal) => self.access.logins.count::<()>(&Err(refusal.clone())),
         }
         step
     }
@@ -107,80 +110,66 @@ impl Access {
     /// `Bearer` with a token (RFC 6750).
     ///
     /// # Errors
-    /// The reason, for the log. Clients must not learn it, except for [`LoginFailure::Busy`].
-    pub async fn authenticate(
-        self: &Arc<Self>,
-        authorization: &str,
-        users: &ConfiguredUsers,
-    ) -> Result<AuthenticatedUser, LoginFailure> {
+    /// The reason, for the log. Clients must not learn it, only whether it is retriable.
+    pub async fn authenticate(&self, authorization: &str) -> Result<AuthenticatedUser, LoginFailure> {
         let login = match Credentials::parse(authorization) {
-            Ok(Credentials::Password(message)) => self.check_password(message, users).await,
+            Ok(Credentials::Password(message)) => self.check_password(message).await,
             Ok(Credentials::Token(token)) => self.check_token(token).await,
             Err(malformed) => Err(malformed.into()),
         };
-        self.logins.count(&login);
+        self.access.logins.count(&login);
         let mut login = login?;
-        let session_end = self.settings.session_max.and_then(|max| SystemTime::now().checked_add(max));
+        let session_end = self.access.settings.session_max.and_then(|max| SystemTime::now().checked_add(max));
         login.expires = login.expires.into_iter().chain(session_end).min();
         Ok(login)
     }
 
-    async fn check_password(
-        self: &Arc<Self>,
-        message: Bytes,
-        users: &ConfiguredUsers,
-    ) -> Result<AuthenticatedUser, LoginFailure> {
-        let exchange = self.begin(Mechanism::Plain);
-        let _queue_permit = if self.is_slow(&exchange, &message, users) {
-            Some(self.logins.queue_permits.try_acquire().map_err(|_| LoginFailure::Busy)?)
+    async fn check_password(&self, message: Bytes) -> Result<AuthenticatedUser, LoginFailure> {
+        let exchange = self.access.begin(Mechanism::Plain);
+        let _queue_permit = if self.is_slow(&exchange, &message) {
+            Some(self.access.logins.queue_permits.try_acquire().map_err(|_| LoginFailure::Busy)?)
         } else {
             None
         };
-        match self.advance(exchange, &message, users).await {
-            ExchangeStep::Done { name, .. } => Ok(AuthenticatedUser { name, expires: None }),
+        match self.advance(exchange, &message).await {
+            ExchangeStep::Done { name, .. } => Ok(AuthenticatedUser { name, expires: None, claims: None }),
             ExchangeStep::Refused(refusal) => Err(refusal),
             ExchangeStep::Continue { .. } => unreachable!("PLAIN has one message"),
         }
     }
 
     async fn check_token(&self, token: &str) -> Result<AuthenticatedUser, LoginFailure> {
-        let check = || -> Result<AuthenticatedUser, LoginFailure> {
-            self.with_server(&ConfiguredUsers::default(), false, |server| {
-                let token = server.tokens.ok_or(LoginFailure::NoTokens)?.check(token, server.now)?;
-                Ok(AuthenticatedUser { name: token.subject, expires: Some(token.expires) })
-            })
-        };
-        match (check(), &self.keys) {
-            (Err(refusal), Some(keys)) if refusal.lacks_key() => {
-                keys.renew().await;
-                check()
+        let check = || self.with_server(false, |server| server.check_token(token));
+        let token = match (check(), &self.issuer) {
+            (Err(refusal), Some(issuer)) if refusal.lacks_key() => {
+                issuer.renew().await.and_then(|()| check())?
             }
-            (checked, _) => checked,
-        }
+            (checked, _) => checked?,
+        };
+        Ok(AuthenticatedUser {
+            name: token.subject,
+            expires: Some(token.expires),
+            claims: Some(token.claims),
+        })
     }
 
     /// Processes a message, waiting for a permit if it is slow.
-    async fn advance(
-        self: &Arc<Self>,
-        exchange: Exchange,
-        message: &Bytes,
-        users: &ConfiguredUsers,
-    ) -> ExchangeStep {
-        if exchange.needs_users() && !self.rules().has_metadata {
+    async fn advance(&self, exchange: Exchange, message: &Bytes) -> ExchangeStep {
+        if exchange.needs_users() && !self.access.rules().has_metadata {
             return ExchangeStep::Refused(LoginFailure::Busy);
         }
         let is_plain = exchange.is_plain();
-        if !self.is_slow(&exchange, message, users) {
-            return self.with_server(users, is_plain, |server| exchange.step(message, server));
+        if !self.is_slow(&exchange, message) {
+            return self.with_server(is_plain, |server| exchange.step(message, server));
         }
-        let permit = self.logins.check_permits.clone().acquire_owned().await.expect("nobody closes it");
-        let access = self.clone();
+        let permit =
+            self.access.logins.check_permits.clone().acquire_owned().await.expect("nobody closes it");
+        let listener = self.clone();
         let message = message.clone();
-        let users = users.clone();
         // The permit stays with the work, which continues even if the client disconnects.
         let check = vltava_threads::offload(move || {
             let _permit = permit;
-            access.with_server(&users, is_plain, |server| exchange.step(&message, server))
+            listener.with_server(is_plain, |server| exchange.step(&message, server))
         });
         check.await.unwrap_or_else(|error| match error.try_into_panic() {
             Ok(panic) => std::panic::resume_unwind(panic),
@@ -189,22 +178,26 @@ impl Access {
         })
     }
 
-    fn is_slow(&self, exchange: &Exchange, message: &[u8], users: &ConfiguredUsers) -> bool {
-        self.with_server(users, exchange.is_plain(), |server| exchange.is_slow(message, server))
+    fn is_slow(&self, exchange: &Exchange, message: &[u8]) -> bool {
+        self.with_server(exchange.is_plain(), |server| exchange.is_slow(message, server))
     }
 
     fn with_server<T>(
         &self,
-        configured: &ConfiguredUsers,
         is_plain: bool,
         use_context: impl FnOnce(&ServerContext<'_, ListenerUsers<'_>>) -> T,
     ) -> T {
-        let rules = self.rules();
-        let tokens = self.keys.as_ref().and_then(|keys| keys.tokens());
+        let rules = self.access.rules();
+        let tokens = self.issuer.as_ref().and_then(|issuer| issuer.verifier());
         use_context(&ServerContext {
-            users: &ListenerUsers { stored: &rules.image, configured, is_plain },
+            users: &ListenerUsers { stored: &rules.image, configured: &self.users, is_plain },
             passwords: &rules.passwords,
             tokens: tokens.as_deref(),
+            required_claim: rules
+                .image
+                .groups_claim()
+                .filter(|_| rules.authorizer.has_group_denial())
+                .map(|claim| &**claim),
             now: SystemTime::now(),
         })
     }
@@ -257,13 +250,17 @@ mod tests {
 
     use super::*;
     use crate::testing::{access_with, basic, image};
-    use crate::{AccessCounters, AccessSettings};
+    use crate::{AccessCounters, AccessSettings, ConfiguredUsers};
 
     fn access() -> Arc<Access> {
         let session_max = Some(Duration::from_secs(600));
         let access = access_with(AccessSettings { session_max, ..AccessSettings::default() });
         access.apply_metadata(&image(&[], &[("alice", "se:cret")], &[]));
         access
+    }
+
+    fn listener(access: &Arc<Access>) -> ListenerAccess {
+        ListenerAccess { access: access.clone(), ..ListenerAccess::open("KAFKA") }
     }
 
     /// Logs a client in as a connection does.
@@ -277,9 +274,10 @@ mod tests {
         users: &ConfiguredUsers,
     ) -> Result<(String, Option<Duration>), LoginFailure> {
         let (mut client, mut message) = ClientExchange::begin(login, &Nonce::new(rand::random()));
+        let listener = ListenerAccess { users: users.clone(), ..listener(access) };
         let mut exchange = access.begin(login.mechanism());
         loop {
-            match access.step(exchange, message.into(), users).await {
+            match listener.step(exchange, message.into()).await {
                 ExchangeStep::Done { name, session_lifetime, .. } => return Ok((name, session_lifetime)),
                 ExchangeStep::Refused(refusal) => return Err(refusal),
                 ExchangeStep::Continue { exchange: next_exchange, response } => {
@@ -342,7 +340,7 @@ mod tests {
             );
         }
         assert!(log_in(&access, &plain("bob", "configured")).await.is_err());
-        let listener = crate::ListenerAccess { users, access, ..crate::ListenerAccess::open("KAFKA") };
+        let listener = ListenerAccess { users, access, ..ListenerAccess::open("KAFKA") };
         let sha512 = Mechanism::Scram(ScramMechanism::Sha512);
         assert!(
             listener.session("bob", sha512).is_none()
@@ -356,17 +354,13 @@ mod tests {
         let access = access_with(AccessSettings::default());
         let scram = Login::scram(ScramMechanism::Sha256, "alice", "se:cret").unwrap();
         assert_eq!(log_in(&access, &scram).await, Err(LoginFailure::Busy));
-        assert_eq!(
-            access.authenticate(&basic("alice", "se:cret"), &ConfiguredUsers::default()).await,
-            Err(LoginFailure::Busy)
-        );
+        assert_eq!(listener(&access).authenticate(&basic("alice", "se:cret")).await, Err(LoginFailure::Busy));
     }
 
     #[tokio::test]
     async fn a_header_logs_in_by_name_and_password() {
         let access = access();
-        let login =
-            access.authenticate(&basic("alice", "se:cret"), &ConfiguredUsers::default()).await.unwrap();
+        let login = listener(&access).authenticate(&basic("alice", "se:cret")).await.unwrap();
         assert_eq!(login.name, "alice");
         let lifetime = login.expires.unwrap().duration_since(SystemTime::now()).unwrap();
         assert!(lifetime <= Duration::from_secs(600) && lifetime > Duration::from_secs(500));
@@ -376,13 +370,13 @@ mod tests {
             ("Bearer a.b.c".into(), LoginFailure::NoTokens),
         ];
         for (header, refusal) in refused {
-            assert_eq!(access.authenticate(&header, &ConfiguredUsers::default()).await, Err(refusal));
+            assert_eq!(listener(&access).authenticate(&header).await, Err(refusal));
         }
         let long = "x".repeat(MAX_PASSWORD + 1);
         let malformed =
             ["", "Basic", "Basic x", "Basic YWxpY2U=", "Digest x", &basic("", "x"), &basic("alice", &long)];
         for header in malformed {
-            let refusal = access.authenticate(header, &ConfiguredUsers::default()).await.unwrap_err();
+            let refusal = listener(&access).authenticate(header).await.unwrap_err();
             assert!(matches!(refusal, LoginFailure::Malformed(_)), "{header}: {refusal}");
         }
     }
@@ -390,7 +384,7 @@ mod tests {
     #[tokio::test]
     async fn the_queue_of_password_checks_is_bounded() {
         let access = access();
-        assert!(access.authenticate(&basic("alice", "se:cret"), &ConfiguredUsers::default()).await.is_ok());
+        assert!(listener(&access).authenticate(&basic("alice", "se:cret")).await.is_ok());
         let check_permits = access.logins.check_permits.available_permits();
         let held: Vec<_> = (0..check_permits)
             .map(|_| access.logins.check_permits.clone().try_acquire_owned().unwrap())
@@ -399,23 +393,18 @@ mod tests {
             .map(|number| {
                 let access = access.clone();
                 tokio::spawn(async move {
-                    access
-                        .authenticate(&basic("alice", &number.to_string()), &ConfiguredUsers::default())
-                        .await
+                    listener(&access).authenticate(&basic("alice", &number.to_string())).await
                 })
             })
             .collect();
         while access.logins.queue_permits.available_permits() > 0 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(
-            access.authenticate(&basic("alice", "wrong"), &ConfiguredUsers::default()).await,
-            Err(LoginFailure::Busy)
-        );
+        assert_eq!(listener(&access).authenticate(&basic("alice", "wrong")).await, Err(LoginFailure::Busy));
         let scram = Login::scram(ScramMechanism::Sha256, "alice", "se:cret").unwrap();
         assert!(log_in(&access, &scram).await.is_ok(), "others log in meanwhile");
         assert!(
-            access.authenticate(&basic("alice", "se:cret"), &ConfiguredUsers::default()).await.is_ok(),
+            listener(&access).authenticate(&basic("alice", "se:cret")).await.is_ok(),
             "a correct password is cached"
         );
         waiting.iter().for_each(|task| task.abort());
@@ -423,7 +412,7 @@ mod tests {
         for task in waiting {
             assert!(task.await.is_err(), "it was aborted");
         }
-        let wrong = access.authenticate(&basic("alice", "wrong"), &ConfiguredUsers::default()).await;
+        let wrong = listener(&access).authenticate(&basic("alice", "wrong")).await;
         assert_eq!(wrong, Err(LoginFailure::WrongPassword("alice".into())));
     }
 

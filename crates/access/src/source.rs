@@ -7,15 +7,29 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-use vltava_security::sasl::jwks::{Jwks, JwksError, MAX_DOCUMENT};
-use vltava_transport::{ClientTls, Dialer, Pem, TlsError, WebAddress, WebError};
+use vltava_security::sasl::jwks::MAX_DOCUMENT;
+use vltava_threads::{joined, offload};
+use vltava_transport::{Pem, WebAddress, WebOptions};
+use vltava_web::{WebClient, WebError};
 
 /// The time limit for the issuer's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Where the keys are: a file or a URL.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct KeySource(Location);
+pub struct KeySource {
+    location: Location,
+    pub web: WebOptions,
+    /// It is tried if the system's CAs do not verify the provider, as releases up to 0.5.0 had no other truststore.
+    pub node_truststore: Option<Pem>,
+    /// A bearer token for the provider. It is read for each request, because Kubernetes rotates it.
+    pub token_file: Option<PathBuf>,
+}
+
+pub(crate) struct KeyDocument {
+    pub text: String,
+    pub uses_node_truststore: bool,
+}
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Location {
@@ -31,16 +45,16 @@ pub struct InvalidKeySource;
 /// Why keys could not be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error(transparent)]
-    Tls(#[from] TlsError),
+    #[error("{}: {}", .0.display(), .1)]
+    File(PathBuf, io::Error),
     #[error(transparent)]
     Web(#[from] WebError),
     #[error("the server has not answered within {} s", RESPONSE_TIMEOUT.as_secs())]
     Timeout,
-    #[error(transparent)]
-    Keys(#[from] JwksError),
+    #[error("{0}; the provider's CA belongs in sasl.oauthbearer.jwks.endpoint.ssl.truststore.location")]
+    Untrusted(WebError),
+    #[error("the jwks_uri of the discovery document is not an HTTPS URL")]
+    Discovery,
 }
 
 impl FromStr for KeySource {
@@ -49,20 +63,18 @@ impl FromStr for KeySource {
     /// Reads a URL or the path of a file.
     fn from_str(text: &str) -> Result<Self, InvalidKeySource> {
         let path = text.strip_prefix("file://").or_else(|| text.strip_prefix("file:"));
-        if let Some(path) = path.or_else(|| (!text.contains("://")).then_some(text)) {
-            return if path.is_empty() {
-                Err(InvalidKeySource)
-            } else {
-                Ok(Self(Location::File(path.into())))
-            };
-        }
-        text.parse().map(|address| Self(Location::Address(address))).map_err(|_| InvalidKeySource)
+        let location = match path.or_else(|| (!text.contains("://")).then_some(text)) {
+            Some("") => return Err(InvalidKeySource),
+            Some(path) => Location::File(path.into()),
+            None => Location::Address(text.parse().map_err(|_| InvalidKeySource)?),
+        };
+        Ok(Self { location, web: WebOptions::default(), node_truststore: None, token_file: None })
     }
 }
 
 impl fmt::Display for KeySource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0 {
+        match &self.location {
             Location::File(path) => path.display().fmt(f),
             Location::Address(address) => address.fmt(f),
         }
@@ -70,39 +82,65 @@ impl fmt::Display for KeySource {
 }
 
 impl KeySource {
-    /// Reads the current keys. The server's certificate has to be signed by an authority of the system or of
-    /// the truststore.
-    pub(crate) async fn read(&self, truststore: Option<&Pem>) -> Result<Jwks, ReadError> {
-        let document = match &self.0 {
+    pub(crate) async fn read(&self) -> Result<KeyDocument, ReadError> {
+        let address = match &self.location {
             Location::File(path) => {
-                let path = path.clone();
-                vltava_threads::offload(move || read_file(&path)).await.map_err(io::Error::other)??
+                return Ok(KeyDocument { text: read_file(path).await?, uses_node_truststore: false });
             }
-            Location::Address(address) => {
-                let dialer = if address.is_https() {
-                    // Created for each read, so that it uses the current authorities.
-                    let truststore = truststore.cloned();
-                    let tls = vltava_threads::offload(|| ClientTls::for_web(truststore)).await;
-                    Dialer::tls(tls.map_err(io::Error::other)??)
-                } else {
-                    Dialer::default()
-                };
-                let response =
-                    tokio::time::timeout(RESPONSE_TIMEOUT, address.get_json(&dialer, MAX_DOCUMENT)).await;
-                response.map_err(|_| ReadError::Timeout)??
-            }
+            Location::Address(address) => address,
         };
-        let text =
-            vltava_model::text::decode(&document).unwrap_or_else(|_| String::from_utf8_lossy(&document));
-        Ok(Jwks::parse(&text)?)
+        let fetch = async |web| match tokio::time::timeout(RESPONSE_TIMEOUT, self.fetch(address, web)).await {
+            Ok(Err(ReadError::Web(error @ WebError::Tls(_)))) => Err(ReadError::Untrusted(error)),
+            result => result.unwrap_or(Err(ReadError::Timeout)),
+        };
+        match fetch(self.web.clone()).await {
+            Err(ReadError::Untrusted(_))
+                if self.web.truststore.is_none() && self.node_truststore.is_some() =>
+            {
+                let web = WebOptions {
+                    truststore: self.node_truststore.clone(),
+                    keeps_system_authorities: true,
+                    ..self.web.clone()
+                };
+                Ok(KeyDocument { text: fetch(web).await?, uses_node_truststore: true })
+            }
+            text => Ok(KeyDocument { text: text?, uses_node_truststore: false }),
+        }
+    }
+
+    /// `address` has the keys, or an OpenID Connect discovery document that names them.
+    async fn fetch(&self, address: &WebAddress, web: WebOptions) -> Result<String, ReadError> {
+        let client = WebClient::new(web);
+        let authorization = match &self.token_file {
+            Some(path) => Some(format!("Bearer {}", read_file(path).await?.trim())),
+            None => None,
+        };
+        let text = decode(&client.get(address, authorization.as_deref(), MAX_DOCUMENT).await?);
+        // The caller reports a document that is not JSON.
+        let document: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+        let Some(url) = document["jwks_uri"].as_str().filter(|_| document["keys"].is_null()) else {
+            return Ok(text);
+        };
+        let url = url.parse::<WebAddress>().ok().filter(|url| url.is_https() || url.has_origin_of(address));
+        let url = url.ok_or(ReadError::Discovery)?;
+        let authorization = authorization.as_deref().filter(|_| url.has_origin_of(address));
+        Ok(decode(&client.get(&url, authorization, MAX_DOCUMENT).await?))
     }
 }
 
+fn decode(bytes: &[u8]) -> String {
+    vltava_model::text::decode(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes)).into_owned()
+}
+
 /// Reads a file, but of a file that is too long only enough to notice that.
-fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    let mut document = Vec::new();
-    File::open(path)?.take(MAX_DOCUMENT as u64 + 1).read_to_end(&mut document)?;
-    Ok(document)
+async fn read_file(path: &Path) -> Result<String, ReadError> {
+    let owned = path.to_owned();
+    let read = offload(move || {
+        let mut document = Vec::new();
+        File::open(owned)?.take(MAX_DOCUMENT as u64 + 1).read_to_end(&mut document)?;
+        Ok(decode(&document))
+    });
+    joined(read).await.map_err(|error| ReadError::File(path.into(), error))
 }
 
 #[cfg(test)]
@@ -112,10 +150,9 @@ mod tests {
 
     #[test]
     fn a_source_is_a_path_or_a_url() {
-        let file = |path: &str| Ok(KeySource(Location::File(path.into())));
-        assert_eq!("file:///etc/keys.json".parse(), file("/etc/keys.json"));
-        assert_eq!("file:/etc/keys.json".parse(), file("/etc/keys.json"));
-        assert_eq!("/etc/keys.json".parse(), file("/etc/keys.json"));
+        for text in ["file:///etc/keys.json", "file:/etc/keys.json", "/etc/keys.json"] {
+            assert_eq!(text.parse::<KeySource>().unwrap().location, Location::File("/etc/keys.json".into()));
+        }
         for good in ["https://idp.example/keys?v=2", "http://[::1]:8080/"] {
             assert_eq!(good.parse::<KeySource>().unwrap().to_string(), good);
         }
@@ -128,22 +165,20 @@ mod tests {
     async fn read(response: impl Into<Vec<u8>>) -> Result<String, String> {
         let (address, _server) = serve(response.into(), None).await;
         let source: KeySource = format!("http://{address}/keys").parse().unwrap();
-        source.read(None).await.map(|keys| format!("{keys:?}")).map_err(|error| error.to_string())
+        source.read().await.map(|document| document.text).map_err(|error| error.to_string())
     }
 
     #[tokio::test]
     async fn keys_are_read_from_a_response_of_limited_size() {
         let good = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{KEYS}", KEYS.len());
-        assert_eq!(read(good).await, Ok(r#"["1"]"#.into()));
-        assert_eq!(read(format!("HTTP/1.1 200 OK\r\n\r\n{KEYS}")).await, Ok(r#"["1"]"#.into()));
-        let refused = read("HTTP/1.1 302 Found\r\nlocation: /x\r\ncontent-length: 0\r\n\r\n").await;
-        assert_eq!(refused, Err("the server answers 302 Found".into()));
+        assert_eq!(read(good).await, Ok(KEYS.into()));
+        assert_eq!(read(format!("HTTP/1.1 200 OK\r\n\r\n{KEYS}")).await, Ok(KEYS.into()));
         let long = format!("HTTP/1.1 200 OK\r\n\r\n{}", " ".repeat(MAX_DOCUMENT + 1));
         for (wrong, cause) in [
             (long, "exceeds 1048576 bytes"),
             ("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n{".into(), "is truncated"),
             ("SSH-2.0\r\n".into(), "not HTTP"),
-            ("HTTP/1.1 200 OK\r\n\r\n{}".into(), "not a JSON Web Key Set"),
+            ("HTTP/1.1 200 OK\r\n\r\n{\"jwks_uri\":\"http://other.invalid\"}".into(), "not an HTTPS URL"),
         ] {
             let error = read(wrong).await.unwrap_err();
             assert!(error.contains(cause), "{error}");
@@ -156,19 +191,19 @@ mod tests {
         let response = format!("HTTP/1.1 200 OK\r\n\r\n{KEYS}");
         let (address, _server) = serve(response.into(), Some(server.server(&client))).await;
         let source: KeySource = format!("https://{address}/keys").parse().unwrap();
-        let Location::Address(address) = &source.0 else { panic!("{source}") };
-        let read = async |trusted: &Identity| {
-            address
-                .get_json(&Dialer::tls(client.client(trusted)), MAX_DOCUMENT)
-                .await
-                .map_err(|error| error.to_string())
+        let discovery = format!("HTTP/1.1 200 OK\r\n\r\n{{\"jwks_uri\":\"{source}\"}}");
+        let (address, _discovery) = serve(discovery.into(), None).await;
+        let read = async |own: Option<&Identity>, of_node: &Identity| {
+            let mut source: KeySource = format!("http://{address}/").parse().unwrap();
+            source.web.truststore = own.map(Identity::truststore);
+            source.node_truststore = Some(of_node.truststore());
+            let document = source.read().await.map_err(|error| error.to_string())?;
+            assert_eq!(document.text, KEYS);
+            Ok::<_, String>(document.uses_node_truststore)
         };
-        assert_eq!(read(&server).await, Ok(KEYS.into()));
-        assert!(read(&other).await.is_err());
-        // As with an issuer whose certificate is from a company's own authority.
-        let known = source.read(Some(&server.truststore())).await.map(|keys| format!("{keys:?}"));
-        assert_eq!(known.map_err(|error| error.to_string()), Ok(r#"["1"]"#.into()));
-        let unknown = source.read(Some(&other.truststore())).await.unwrap_err().to_string();
+        assert_eq!(read(Some(&server), &other).await, Ok(false));
+        assert_eq!(read(None, &server).await, Ok(true));
+        let unknown = read(Some(&other), &server).await.unwrap_err();
         assert!(unknown.contains("no authority of the truststore"), "{unknown}");
     }
 

@@ -84,6 +84,7 @@ pub fn caller(access: &Arc<Access>, user: &str) -> Caller {
         connection: Caller::next_connection(),
         open_connection: None,
         expires: None,
+        groups: None,
         session: None,
         access: access.clone(),
     }

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 pub use settings::{read_properties, read_security};
 use vltava_model::access::ScramMechanism;
-use vltava_transport::ClientTlsOptions;
+use vltava_transport::{ClientTlsOptions, WebAddress, WebOptions};
 
 /// Leaves room for a whole certificate bundle in `ssl.truststore.certificates`.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -40,7 +40,7 @@ pub enum Sasl {
     /// PLAIN, unless `scram` is set.
     Password { scram: Option<ScramMechanism>, user: String, password: String },
     Token {
-        file: PathBuf,
+        source: TokenSource,
         /// The SASL extensions, without the prefix `extension_`.
         extensions: BTreeMap<String, String>,
     },
@@ -51,6 +51,24 @@ pub enum Sasl {
         keytab: Option<PathBuf>,
         ticket_cache: Option<PathBuf>,
     },
+}
+
+pub enum TokenSource {
+    File(PathBuf),
+    Provider(Box<OAuthClient>),
+}
+
+/// A client's registration at an identity provider. It has no `Debug`, so that the secret cannot reach a log.
+#[derive(PartialEq, Eq)]
+pub struct OAuthClient {
+    /// The token endpoint.
+    pub url: WebAddress,
+    pub id: String,
+    pub secret: String,
+    pub scope: Option<String>,
+    /// Whether the id and secret are URL-encoded. As in Java, that is optional, because providers disagree.
+    pub is_header_encoded: bool,
+    pub web: WebOptions,
 }
 
 /// Reads a properties file, or a text file that one names. Blocks.

@@ -1,5 +1,7 @@
 //! Interprets the security properties of Kafka's clients.
 
+mod oauth;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -20,7 +22,6 @@ const JAAS: &str = "sasl.jaas.config";
 const USER: &str = "sasl.username";
 const PASSWORD: &str = "sasl.password";
 const TOKEN: &str = "sasl.oauthbearer.token.endpoint.url";
-const EXTENSIONS: &str = "sasl.oauthbearer.extensions";
 const SERVICE: &str = "sasl.kerberos.service.name";
 const PRINCIPAL: &str = "sasl.kerberos.principal";
 const KEYTAB: &str = "sasl.kerberos.keytab";
@@ -144,7 +145,7 @@ fn check_name(property: &Property) -> Result<(), InvalidProperty> {
 fn check_line_break(Property { line, name, value }: &Property) -> Result<(), InvalidProperty> {
     let is_quoted =
         name.ends_with(".location") || [USER, TOKEN, SERVICE, PRINCIPAL, KEYTAB].contains(&name.as_str());
-    let mut secrets = STORE_PASSWORDS.iter().chain(&[PASSWORD, JAAS, KEY]);
+    let mut secrets = STORE_PASSWORDS.iter().chain(&[PASSWORD, JAAS, KEY, oauth::SECRET]);
     let is_assigned =
         |secret: &str| value.split(secret).skip(1).any(|rest| rest.starts_with(['=', ':', ' ']));
     match secrets.find(|secret| is_quoted && is_assigned(secret)) {
@@ -228,7 +229,7 @@ impl Settings<'_> {
         let truststore = match self.get(AUTHORITIES) {
             Some(authorities) => Some(Pem::Text(authorities.to_owned())),
             None => match self.store("truststore")? {
-                None => self.ca_location()?,
+                None => self.ca_location(AUTHORITIES_FILE)?,
                 store => store,
             },
         };
@@ -262,8 +263,8 @@ impl Settings<'_> {
     }
 
     /// librdkafka takes a file, a directory, or `probe` for the system's CAs.
-    fn ca_location(&self) -> Result<Option<Pem>, InvalidProperty> {
-        let Some(location) = self.get(AUTHORITIES_FILE).filter(|location| *location != "probe") else {
+    fn ca_location(&self, name: &str) -> Result<Option<Pem>, InvalidProperty> {
+        let Some(location) = self.get(name).filter(|location| *location != "probe") else {
             return Ok(None);
         };
         let path = self.base.join(location);
@@ -272,7 +273,7 @@ impl Settings<'_> {
         }
         ca_directory::read(&path)
             .map(|text| Some(Pem::Text(text)))
-            .map_err(|error| self.invalid(AUTHORITIES_FILE, format!("{}: {error}", path.display())))
+            .map_err(|error| self.invalid(name, format!("{}: {error}", path.display())))
     }
 
     /// librdkafka keeps the key and the certificate chain in two PEM files.
@@ -369,28 +370,6 @@ impl Settings<'_> {
             keytab: keytab.map(resolve),
             ticket_cache: option("ticketCache").map(resolve),
         })
-    }
-
-    fn token(&self, module: Option<&jaas::LoginModule>) -> Result<Sasl, InvalidProperty> {
-        let mut extensions = BTreeMap::new();
-        for pair in self.get(EXTENSIONS).into_iter().flat_map(|list| list.split_terminator(',')) {
-            let (name, value) = pair
-                .split_once('=')
-                .ok_or_else(|| self.invalid(EXTENSIONS, "write it as name=value,name=value"))?;
-            extensions.insert(name.trim().to_owned(), value.trim().to_owned());
-        }
-        for (option, value) in module.into_iter().flat_map(|module| &module.options) {
-            extensions.extend(option.strip_prefix("extension_").map(|name| (name.to_owned(), value.clone())));
-        }
-        match self.get(TOKEN).and_then(|url| url.strip_prefix("file:")) {
-            Some(path) => {
-                Ok(Sasl::Token { file: self.base.join(path.strip_prefix("//").unwrap_or(path)), extensions })
-            }
-            None => {
-                let why = "this client does not fetch tokens: write one to a file and set its URL here, as in file:///run/token";
-                Err(self.invalid(TOKEN, why))
-            }
-        }
     }
 }
 

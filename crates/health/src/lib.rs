@@ -9,6 +9,7 @@
 //! | `brokers` | which brokers and log directories serve |
 //! | `clocks` | which clocks are wrong, and which brokers do not trust their time |
 //! | `links` | which brokers are slow, or cannot be reached by others |
+//! | `sign_on` | whether brokers can verify tokens |
 //! | `machines` | which machines were replaced, remounted, cloned or reverted |
 //! | `partitions` | which partitions take reads and writes, and how many replicas they have to tolerance |
 //! | `racks`, [`topology`] | whether a whole rack may fail; which nodes it has |
@@ -36,6 +37,7 @@ mod quorum;
 mod racks;
 mod restores;
 pub mod shell;
+mod sign_on;
 mod size_text;
 mod snapshot;
 pub mod stop;
@@ -197,6 +199,7 @@ impl Health {
         let unreachable = links::unreachable(snapshot);
         others.extend(links::problems(&unreachable));
         others.extend(snapshot.conditions.iter().filter_map(machines::halted_replicas));
+        others.extend(snapshot.conditions.iter().flat_map(sign_on::problems));
         let brokers = brokers.map(|it| Count { healthy: it.healthy.saturating_sub(unreachable.len()), ..it });
         let out_of_sync_remedy = links::out_of_sync_remedy(snapshot);
         let directories = value_or_problem(&snapshot.disks, "log directories", &mut others)

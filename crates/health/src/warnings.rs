@@ -40,6 +40,7 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     );
     warnings.extend(crate::clocks::warnings(snapshot));
     warnings.extend(crate::machines::warnings(snapshot));
+    warnings.extend(crate::sign_on::warnings(&snapshot.conditions));
     warnings.extend(controller_machines(snapshot));
     warnings.extend(controllers_without_vote(snapshot));
     if let Ok(cluster) = &snapshot.cluster {

@@ -1,5 +1,7 @@
 //! SASL authentication of a new connection.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_kafka::messages::sasl_authenticate_request::SaslAuthenticateRequest;
@@ -9,6 +11,7 @@ use vltava_model::ErrorCode;
 use vltava_security::sasl::client::{ClientError, ClientExchange, ClientStep};
 use vltava_security::sasl::{Login, Mechanism, Nonce};
 use vltava_threads::{joined, offload};
+use vltava_web::TokenClient;
 
 use crate::error::excerpt;
 use crate::{Connection, Error};
@@ -19,6 +22,7 @@ const REJECTED: &str = "the credentials were rejected; check the user and passwo
 pub(crate) enum Credentials {
     Secret(Login),
     Kerberos(Initiator),
+    OAuth { tokens: Arc<TokenClient>, extensions: BTreeMap<String, String> },
 }
 
 /// Returns the session's lifetime, if it is limited.
@@ -31,6 +35,7 @@ pub(crate) async fn authenticate(
     let mechanism = match credentials {
         Credentials::Secret(login) => login.mechanism().name(),
         Credentials::Kerberos(_) => Mechanism::Gssapi.name(),
+        Credentials::OAuth { .. } => Mechanism::OAuthBearer.name(),
     };
     let handshake = connection.call(&SaslHandshakeRequest { mechanism: mechanism.to_owned() }).await?;
     if handshake.error_code == ErrorCode::UnsupportedSaslMechanism.number()
@@ -44,6 +49,14 @@ pub(crate) async fn authenticate(
     }
     let login = match credentials {
         Credentials::Secret(login) => login,
+        Credentials::OAuth { tokens, extensions } => {
+            let token = tokens.token().await.map_err(|error| match error.is_retriable {
+                true => Error::unreachable(&address, error),
+                false => failure(&error.to_string()),
+            })?;
+            &Login::token_with_extensions(&token, extensions.clone())
+                .map_err(|error| failure(&error.to_string()))?
+        }
         Credentials::Kerberos(initiator) => return authenticate_with_kerberos(connection, initiator).await,
     };
     let (mut exchange, mut message) = ClientExchange::begin(login, &Nonce::new(rand::random()));

@@ -6,11 +6,12 @@ use std::fmt::{self, Display};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use vltava_client_config::{Sasl, SecuritySettings, read_properties, read_security, read_text};
+use vltava_client_config::{Sasl, SecuritySettings, TokenSource, read_properties, read_security, read_text};
 use vltava_kerberos::Initiator;
 use vltava_security::sasl::Login;
 use vltava_threads::{joined, offload};
 use vltava_transport::{ClientTls, ClientTlsOptions, Dialer};
+use vltava_web::TokenClient;
 
 use crate::Error;
 use crate::sasl::Credentials;
@@ -202,7 +203,10 @@ impl PropertiesFile {
             Sasl::Kerberos { service, principal, keytab, ticket_cache } => {
                 return Ok(Credentials::Kerberos(Initiator { service, principal, keytab, ticket_cache }));
             }
-            Sasl::Token { file, extensions } => {
+            Sasl::Token { source: TokenSource::Provider(client), extensions } => {
+                return Ok(Credentials::OAuth { tokens: TokenClient::shared(*client), extensions });
+            }
+            Sasl::Token { source: TokenSource::File(file), extensions } => {
                 let token = read_text(&file).map_err(|error| invalid(&file, error))?;
                 Login::token_with_extensions(token.trim(), extensions)
             }

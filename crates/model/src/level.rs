@@ -129,6 +129,10 @@ impl Level {
     pub const TIER_LOSSES: Self = Self(6);
     /// The time at which a mirror created a topic, which earlier releases would drop.
     pub const COPY_AGES: Self = Self(6);
+    /// ACLs for the groups in tokens, which earlier releases would not enforce.
+    pub const TOKEN_GROUPS: Self = Self(6);
+    /// An identity provider's signing keys in a broker's log directory.
+    pub const STORED_SIGNING_KEYS: Self = Self(6);
 
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);

@@ -9,6 +9,7 @@
 //! | [`gssapi`] | the server's side of GSSAPI (RFC 4752), without Kerberos itself |
 //! | [`passwords`] | checks of plain passwords, and credentials for users that do not exist |
 //! | [`token`] | checks of OAuth 2 tokens, which are JWTs (RFC 7519) |
+//! | [`claims`] | the groups in a token |
 //! | [`jwks`] | the keys that tokens are signed with (RFC 7517) |
 //! | `plain`, `bearer` | the messages of PLAIN (RFC 4616) and OAUTHBEARER (RFC 7628) |
 //!
@@ -23,6 +24,7 @@
 //! passwords there is no difference.
 
 mod bearer;
+pub mod claims;
 pub mod client;
 pub mod exchange;
 mod gs2;

@@ -27,7 +27,6 @@ pub use dial::{
 };
 pub use encoded_responses::{EncodedBody, EncodedMessages, WithEncodedMessages};
 pub use grpc_server::{GrpcServer, StallHandler, StallVerdict, WindowBudget, parse_timeout};
-pub use hyper::Method as WebMethod;
 pub use lazy_service::LazyService;
 pub use listen::{Accept, Incoming, Listener};
 pub use messages::{MessageSplitBody, WithRequests, WithResponses};
@@ -36,9 +35,10 @@ pub use preface_deadline::PrefaceDeadline;
 pub use response_guards::{GuardedBody, ResponseGuards, WithResponseGuards};
 pub use tls::{
     ClientAuth, ClientTls, ClientTlsOptions, HandshakeMismatch, Pem, ServerTls, ServerTlsOptions,
-    StorePasswords, TlsError, parse_certificate, subject_text, test_handshake, unusable_authorities,
+    StorePasswords, TlsError, explain_tls_error, parse_certificate, provider as tls_provider,
+    shared_authorities, subject_text, test_handshake, unusable_authorities,
 };
-pub use web::{InvalidWebAddress, WebAddress, WebError, WebRequest, WebResponse};
+pub use web::{InvalidProxyAddress, InvalidWebAddress, ProxyAddress, WebAddress, WebOptions};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 

@@ -1,21 +1,52 @@
-//! Single HTTP requests to servers outside the cluster, each on a connection of its own.
+//! The addresses and TLS settings of HTTP servers outside the cluster. `vltava-web` sends the requests.
 
 use std::fmt;
-use std::io;
-use std::pin::pin;
 use std::str::FromStr;
 
-use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper::http::uri::{Authority, Scheme};
-use hyper::{Method, Request, Response, StatusCode, Uri, header};
-use hyper_util::rt::TokioIo;
+use tonic::codegen::http::uri::{Authority, Scheme, Uri};
 
-use crate::Dialer;
+use crate::Pem;
 
-const JSON: &str = "application/json";
+/// How the servers of one purpose are reached. Nothing is taken from the environment's proxy variables.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct WebOptions {
+    /// Replaces the system's CAs, unless `keeps_system_authorities` is set.
+    pub truststore: Option<Pem>,
+    pub keeps_system_authorities: bool,
+    /// The client's private key and certificate chain.
+    pub keystore: Option<Pem>,
+    pub proxy: Option<ProxyAddress>,
+}
+
+/// The URL of a forward proxy. [`Debug`] omits it, because it may contain a password.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ProxyAddress(Box<str>);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("a proxy must be http://HOST:PORT or http://USER:PASSWORD@HOST:PORT")]
+pub struct InvalidProxyAddress;
+
+impl FromStr for ProxyAddress {
+    type Err = InvalidProxyAddress;
+
+    fn from_str(text: &str) -> Result<Self, InvalidProxyAddress> {
+        let is_valid =
+            text.parse::<Uri>().is_ok_and(|url| url.scheme() == Some(&Scheme::HTTP) && url.path() == "/");
+        is_valid.then(|| Self(text.into())).ok_or(InvalidProxyAddress)
+    }
+}
+
+impl ProxyAddress {
+    pub fn url(&self) -> &str {
+        &self.0
+    }
+}
+
+impl fmt::Debug for ProxyAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ProxyAddress")
+    }
+}
 
 /// An `http` or `https` URL with a host, and without a user.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -27,35 +58,6 @@ pub struct WebAddress {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("a URL must be https://HOST/PATH or http://HOST/PATH, without credentials")]
 pub struct InvalidWebAddress;
-
-pub struct WebRequest<'a> {
-    pub method: Method,
-    /// The value of the `authorization` header.
-    pub authorization: Option<&'a str>,
-    /// The name of a further header, which is sent with the value `true`.
-    pub flag_header: Option<&'static str>,
-    /// A JSON body.
-    pub document: Option<Bytes>,
-}
-
-#[derive(Clone, Debug)]
-pub struct WebResponse {
-    pub status: u16,
-    pub body: Bytes,
-}
-
-/// Why a request failed. Redirections are not followed.
-#[derive(Debug, thiserror::Error)]
-pub enum WebError {
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error("the server's response is not HTTP: {0}")]
-    Http(#[from] hyper::Error),
-    #[error("the server answers {0}")]
-    Status(StatusCode),
-    #[error("the response is truncated, or exceeds {0} bytes: {1}")]
-    Body(usize, Box<dyn std::error::Error + Send + Sync>),
-}
 
 impl FromStr for WebAddress {
     type Err = InvalidWebAddress;
@@ -77,7 +79,6 @@ impl fmt::Display for WebAddress {
 }
 
 impl WebAddress {
-    /// Whether requests need a dialer with TLS.
     pub fn is_https(&self) -> bool {
         self.url.scheme() == Some(&Scheme::HTTPS)
     }
@@ -87,104 +88,16 @@ impl WebAddress {
         self.server.as_str()
     }
 
-    /// Gets a JSON document of at most `bytes_max` bytes.
-    pub async fn get_json(&self, dialer: &Dialer, bytes_max: usize) -> Result<Vec<u8>, WebError> {
-        self.get_json_as(dialer, None, bytes_max).await
+    pub fn path(&self) -> &str {
+        self.url.path()
     }
 
-    /// The same, with the header `authorization`.
-    pub async fn get_json_as(
-        &self,
-        dialer: &Dialer,
-        authorization: Option<&str>,
-        bytes_max: usize,
-    ) -> Result<Vec<u8>, WebError> {
-        let read = async |response: Response<Incoming>| {
-            if response.status() != StatusCode::OK {
-                return Err(WebError::Status(response.status()));
-            }
-            let body = Limited::new(response.into_body(), bytes_max).collect().await;
-            Ok(body.map_err(|error| WebError::Body(bytes_max, error))?.to_bytes().into())
-        };
-        self.send(
-            dialer,
-            WebRequest { method: Method::GET, authorization, flag_header: None, document: None },
-            read,
-        )
-        .await
-    }
-
-    /// Posts a JSON document. Any status from 200 to 299 is a success.
-    pub async fn post_json(&self, dialer: &Dialer, document: Bytes) -> Result<(), WebError> {
-        let check = async |response: Response<Incoming>| match response.status() {
-            status if status.is_success() => Ok(()),
-            status => Err(WebError::Status(status)),
-        };
-        self.send(
-            dialer,
-            WebRequest {
-                method: Method::POST,
-                authorization: None,
-                flag_header: None,
-                document: Some(document),
-            },
-            check,
-        )
-        .await
-    }
-
-    /// Returns the response whatever its status, for APIs that explain their errors in the body.
-    pub async fn exchange(
-        &self,
-        dialer: &Dialer,
-        request: WebRequest<'_>,
-        bytes_max: usize,
-    ) -> Result<WebResponse, WebError> {
-        let read = async |response: Response<Incoming>| {
-            let status = response.status().as_u16();
-            let body = Limited::new(response.into_body(), bytes_max).collect().await;
-            Ok(WebResponse {
-                status,
-                body: body.map_err(|error| WebError::Body(bytes_max, error))?.to_bytes(),
-            })
-        };
-        self.send(dialer, request, read).await
-    }
-
-    async fn send<T, F: Future<Output = Result<T, WebError>>>(
-        &self,
-        dialer: &Dialer,
-        WebRequest { method, authorization, flag_header, document }: WebRequest<'_>,
-        read: impl FnOnce(Response<Incoming>) -> F,
-    ) -> Result<T, WebError> {
-        let port = self.server.port_u16().unwrap_or(if self.is_https() { 443 } else { 80 });
-        let stream = dialer.dial(&format!("{}:{port}", self.server.host())).await?;
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        let type_header = if document.is_some() { header::CONTENT_TYPE } else { header::ACCEPT };
-        let path = self
-            .url
-            .query()
-            .map_or_else(|| self.url.path().to_owned(), |query| format!("{}?{query}", self.url.path()));
-        let builder =
-            flag_header.into_iter().fold(Request::builder(), |request, name| request.header(name, "true"));
-        let request = authorization
-            .into_iter()
-            .fold(builder, |request, value| request.header(header::AUTHORIZATION, value))
-            .method(method)
-            .uri(path)
-            .header(header::HOST, self.server.as_str())
-            .header(type_header, JSON)
-            .body(Full::new(document.unwrap_or_default()))
-            .expect("its parts were read from a URL");
-        let mut responding = pin!(async { read(sender.send_request(request).await?).await });
-        let mut connection = pin!(connection);
-        tokio::select! {
-            response = &mut responding => response,
-            ended = &mut connection => {
-                ended?;
-                // The server may have sent the whole response before it closed the connection.
-                responding.await
-            }
-        }
+    /// Whether credentials for one address may be sent to the other.
+    pub fn has_origin_of(&self, other: &Self) -> bool {
+        let port =
+            |address: &Self| address.server.port_u16().unwrap_or(if address.is_https() { 443 } else { 80 });
+        self.is_https() == other.is_https()
+            && self.server.host().eq_ignore_ascii_case(other.server.host())
+            && port(self) == port(other)
     }
 }

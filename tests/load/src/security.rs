@@ -159,6 +159,7 @@ mod tests {
                         users: &users,
                         passwords: &passwords,
                         tokens: None,
+                        required_claim: None,
                         now: SystemTime::now(),
                     };
                     let mut response = SaslAuthenticateResponse::default();

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use vltava_model::configs::table::{DELIVER_TO, KERBEROS_PRINCIPAL_RULES};
+use vltava_model::configs::table::{DELIVER_TO, maps_principals};
 use vltava_model::{ErrorCode, MetadataOffset, Refusal, TopicId};
 use vltava_proto::status;
 use vltava_proto::v1::{self, ConfigResource};
@@ -346,8 +346,7 @@ pub async fn alter_configs(
     match resource {
         Resource::Cluster => {
             let names = request.set.keys().chain(&request.clear);
-            // These rules can make any Kerberos client a super user.
-            if names.clone().any(|name| name == KERBEROS_PRINCIPAL_RULES.name()) {
+            if names.clone().any(|name| maps_principals(name)) {
                 authorise(caller, Operation::Alter, &resource)?;
             }
             check_changeable(names)?;

@@ -11,7 +11,7 @@ use vltava_model::access::{Acl, AclOperation, PatternType, Permission, ResourceT
 
 use super::entries::{self, Entry};
 use super::flags::{self, Resources};
-use super::open_resources;
+use super::{groups, open_resources};
 use crate::client::{self, FirstError};
 use crate::context::Context;
 use crate::exit::{CliError, CliResult, Failure};
@@ -37,11 +37,11 @@ command warns when it adds that ACL.")]
 #[command(group = clap::ArgGroup::new("what").required(true).multiple(true).args(["operations", "producer", "consumer"]))]
 #[command(group = clap::ArgGroup::new("on").required(true).multiple(true).args(["topics", "groups", "transactional_ids", "cluster"]))]
 pub struct AddArgs {
-    /// Principal to allow, or '*' for everyone (repeatable)
+    /// User or Group:NAME to allow, or '*' for everyone (repeatable)
     #[arg(long, alias = "allow-principal", value_name = "USER", value_parser = flags::principal)]
     allow: Vec<String>,
 
-    /// Principal to deny; a deny overrides any allow (repeatable)
+    /// User or Group:NAME to deny; a deny overrides any allow (repeatable)
     #[arg(long, alias = "deny-principal", value_name = "USER", value_parser = flags::principal)]
     deny: Vec<String>,
 
@@ -127,6 +127,7 @@ impl AddArgs {
 
 pub async fn run(args: AddArgs, context: &Context) -> CliResult {
     let (admin, entries) = (client::admin(context)?, args.entries()?);
+    groups::check(&admin, &[args.allow, args.deny].concat()).await?;
     match open_resources::warnings(&admin, &entries).await {
         Ok(warnings) => warnings.iter().for_each(|warning| eprintln!("vltava: warning: {warning}")),
         // The next request returns the same error.

@@ -7,7 +7,7 @@ use vltava_model::access::{AclOperation, ResourceType};
 use vltava_proto::v1::CheckAccessRequest;
 
 use super::entries::{self, Entry};
-use super::flags;
+use super::{flags, groups};
 use crate::client;
 use crate::context::Context;
 use crate::exit::{CliError, CliResult, Failure};
@@ -25,7 +25,7 @@ Examples:
 Prints yes or no with the reason. The exit code is 0 if the operation is allowed and 6 if it is denied.")]
 #[command(group = clap::ArgGroup::new("on").required(true).args(["topic", "group", "transactional_id", "cluster"]))]
 pub struct CanIArgs {
-    /// Principal to check
+    /// User or Group:NAME to check; a user's groups are not known without a token
     #[arg(value_name = "USER", value_parser = flags::principal)]
     principal: String,
 
@@ -81,7 +81,9 @@ pub async fn run(args: CanIArgs, context: &Context) -> CliResult {
         resource: resource.number().into(),
         name: name.to_owned(),
     };
-    let answer = client::admin(context)?.check_access(request).await?;
+    let admin = client::admin(context)?;
+    groups::check(&admin, std::slice::from_ref(&args.principal)).await?;
+    let answer = admin.check_access(request).await?;
     let acl = answer.acl.as_ref().map(entries::entry).transpose()?;
     let view = AccessReport { allowed: answer.allowed, reason: answer.reason, acl };
     output::print(context.format, &view, |view| {

@@ -3,6 +3,7 @@
 use clap::Args;
 use vltava_metadata::access::canonical_host;
 use vltava_model::access::acl::CLUSTER;
+use vltava_model::access::acl::GROUP_PREFIX;
 use vltava_model::access::{AclOperation, ResourceType};
 
 #[derive(Args, Debug, Default)]
@@ -38,8 +39,11 @@ impl Resources {
     }
 }
 
-/// Parses a principal: `alice` is `User:alice`.
+/// Parses a principal: `alice` is `User:alice`, and `Group:billing` stays as it is.
 pub fn principal(text: &str) -> Result<String, String> {
+    if text.starts_with(GROUP_PREFIX) {
+        return Ok(text.to_owned());
+    }
     let name = text.strip_prefix("User:").unwrap_or(text);
     match name.is_empty() {
         true => Err("write a user's name, or '*' for everybody".into()),

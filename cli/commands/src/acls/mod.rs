@@ -4,6 +4,7 @@ mod add;
 mod can_i;
 mod entries;
 mod flags;
+pub mod groups;
 mod list;
 mod open_resources;
 mod remove;

@@ -10,7 +10,8 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use serde::Serialize;
 use tokio::sync::broadcast::{self, error::RecvError};
 use vltava_model::Backoff;
-use vltava_transport::{ClientTls, Dialer, WebAddress};
+use vltava_transport::{WebAddress, WebOptions};
+use vltava_web::WebClient;
 
 /// The time for one attempt.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -36,7 +37,10 @@ pub struct Notification {
 }
 
 pub enum Receiver {
-    Url(WebAddress),
+    Url {
+        url: WebAddress,
+        options: Arc<WebOptions>,
+    },
     /// A program with its arguments.
     Command(Vec<String>),
 }
@@ -45,7 +49,7 @@ impl Receiver {
     /// For messages: paths and arguments may have secrets.
     pub fn name(&self) -> &str {
         match self {
-            Self::Url(url) => url.server(),
+            Self::Url { url, .. } => url.server(),
             Self::Command(words) => &words[0],
         }
     }
@@ -80,8 +84,9 @@ impl Receiver {
     pub async fn try_once(&self, notification: &Notification) -> Result<(), String> {
         let json = serde_json::to_value(notification).map_err(|error| error.to_string())?;
         match self {
-            Self::Url(url) => {
-                let posted = tokio::time::timeout(ATTEMPT_TIMEOUT, post(url, json.to_string())).await;
+            Self::Url { url, options } => {
+                let posted =
+                    tokio::time::timeout(ATTEMPT_TIMEOUT, post(url, options, json.to_string())).await;
                 posted.map_err(|_| format!("no answer within {} s", ATTEMPT_TIMEOUT.as_secs()))?
             }
             Self::Command(words) => run(words, &json).await.map_err(|error| error.to_string()),
@@ -89,16 +94,9 @@ impl Receiver {
     }
 }
 
-async fn post(url: &WebAddress, json: String) -> Result<(), String> {
-    let dialer = match url.is_https() {
-        // Read each time, since the command runs for longer than the system's authorities stay the same.
-        true => {
-            let tls = tokio::task::spawn_blocking(|| ClientTls::for_web(None)).await;
-            Dialer::tls(tls.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?)
-        }
-        false => Dialer::default(),
-    };
-    url.post_json(&dialer, json.into()).await.map_err(|error| error.to_string())
+async fn post(url: &WebAddress, options: &WebOptions, json: String) -> Result<(), String> {
+    // A new client reads the system's CAs again, which can change while the command runs.
+    WebClient::new(options.clone()).post_json(url, json.into()).await.map_err(|error| error.to_string())
 }
 
 /// Runs a program without a shell, with the notification on standard input and in the environment.

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use vltava_client::{Admin, TopicSurvey};
 use vltava_health::Health;
 use vltava_model::ErrorCode;
-use vltava_transport::WebAddress;
+use vltava_transport::{Pem, ProxyAddress, WebAddress, WebOptions};
 
 use self::delivery::{Notification, Receiver};
 use self::tracker::{Change, Event, Observation, Severity, Tracker};
@@ -55,6 +55,14 @@ pub struct WatchArgs {
     #[arg(long, value_name = "URL", env = "VLTAVA_WATCH_URL", hide_env_values = true)]
     url: Vec<WebAddress>,
 
+    /// Reach the webhooks through this HTTP proxy
+    #[arg(long, value_name = "URL", env = "VLTAVA_WATCH_PROXY", hide_env_values = true)]
+    proxy: Option<ProxyAddress>,
+
+    /// Verify the webhooks with the CA certificates in this PEM file, instead of the system's
+    #[arg(long, value_name = "FILE", requires = "url")]
+    webhook_ca: Option<std::path::PathBuf>,
+
     /// Cluster name in events [default: the context's name, otherwise the first address of --server]
     #[arg(long)]
     name: Option<String>,
@@ -80,7 +88,10 @@ pub async fn run(args: WatchArgs, context: &Context) -> CliResult {
     let cluster =
         args.name.or_else(|| context.name.iter().chain(&context.servers).next().cloned()).unwrap_or_default();
     let command = (!args.command.is_empty()).then_some(Receiver::Command(args.command));
-    let receivers: Vec<Receiver> = args.url.into_iter().map(Receiver::Url).chain(command).collect();
+    let truststore = args.webhook_ca.map(Pem::File);
+    let options = Arc::new(WebOptions { truststore, proxy: args.proxy, ..WebOptions::default() });
+    let webhooks = args.url.into_iter().map(|url| Receiver::Url { url, options: options.clone() });
+    let receivers: Vec<Receiver> = webhooks.chain(command).collect();
     if args.test {
         return test(&receivers, &cluster).await;
     }

@@ -18,6 +18,8 @@ pub struct AccessImage {
     users: OrdMap<Arc<str>, Arc<[ScramCredential]>>,
     quotas: OrdMap<(QuotaEntity, QuotaKey), Limit>,
     login_secret: Option<LoginSecret>,
+    /// A copy of the cluster config, so that it changes together with the ACLs that it activates.
+    pub(super) groups_claim: Option<Arc<str>>,
 }
 
 /// Always finite, so that `Eq` holds.
@@ -91,6 +93,11 @@ impl AccessImage {
 
     pub fn quota_count(&self) -> usize {
         self.quotas.len()
+    }
+
+    /// `None` while the ACLs of groups have no effect.
+    pub fn groups_claim(&self) -> Option<&Arc<str>> {
+        self.groups_claim.as_ref()
     }
 
     /// A secret shared by all nodes and nobody else; generated with the first user.

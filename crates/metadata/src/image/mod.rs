@@ -23,6 +23,7 @@ mod topics;
 
 use std::sync::Arc;
 
+use vltava_model::configs::table::GROUPS_CLAIM;
 use vltava_model::{Level, MetadataOffset, TopicId};
 use vltava_proto::v1::{MetadataRecord, TopicStateRecord, metadata_record::Record};
 
@@ -208,6 +209,10 @@ impl Image {
                     && self.topics.id_of(name).is_none()
                 {
                     return Err(RecordError::Missing(format!("topic {name}")));
+                }
+                if target == ConfigTarget::Cluster && record.name == GROUPS_CLAIM.name() {
+                    self.access_mut()?.groups_claim =
+                        record.value.as_deref().filter(|name| !name.is_empty()).map(Arc::from);
                 }
                 self.configs.replay(target, record);
                 Ok(())

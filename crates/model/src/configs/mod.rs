@@ -371,6 +371,7 @@ fn keys(scope: ConfigScope) -> impl Iterator<Item = &'static ConfigKey> {
         table::COPY_KEYS,
         table::LIMIT_KEYS,
         table::KERBEROS_KEYS,
+        table::OAUTH_KEYS,
         table::BROKER_KEYS,
         kafka::BROKER_KEYS,
     ];
@@ -380,6 +381,7 @@ fn keys(scope: ConfigScope) -> impl Iterator<Item = &'static ConfigKey> {
         table::COPY_KEYS,
         table::LIMIT_KEYS,
         table::KERBEROS_KEYS,
+        table::OAUTH_KEYS,
         kafka::BROKER_KEYS,
     ];
     static GROUP_TABLES: &[&[&ConfigKey]] = &[table::GROUP_KEYS, share::KEYS, streams::KEYS];
@@ -428,6 +430,7 @@ pub fn find(scope: ConfigScope, name: &str) -> Result<&'static ConfigKey, Config
         let of_cluster = table::KEYS
             .iter()
             .chain(table::RACK_KEYS)
+            .chain(table::OAUTH_KEYS)
             .chain(table::LIMIT_KEYS)
             .find(|key| key.cluster_name == name && !key.per_broker);
         if let (ConfigScope::Broker, Some(key)) = (scope, of_cluster) {

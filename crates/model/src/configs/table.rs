@@ -404,6 +404,19 @@ keys! {
 }
 
 keys! {
+    /// The OAuth configs on which all nodes must agree, so a node's config file cannot set them.
+    OAUTH_KEYS:
+    GROUPS_CLAIM = cluster("sasl.oauthbearer.groups.claim.name", ConfigKind::Text, "", "realm_access.roles",
+        "The token claim that lists a user's groups, with dots between the names of nested claims. Setting it \
+         activates the ACLs of Group: principals. Kafka has no such config.");
+}
+
+/// Whether a config decides whose ACLs apply to a client. Changing it needs the permission to change ACLs.
+pub fn maps_principals(name: &str) -> bool {
+    name == KERBEROS_PRINCIPAL_RULES.name() || name == GROUPS_CLAIM.name()
+}
+
+keys! {
     /// The Kerberos configs of brokers. They are dynamic, and a node's config file can give each a default.
     KERBEROS_KEYS:
     KERBEROS_PRINCIPAL_RULES = broker("sasl.kerberos.principal.to.local.rules", ConfigKind::Text, "DEFAULT",

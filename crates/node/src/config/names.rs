@@ -47,13 +47,16 @@ pub(super) fn parts(name: &str) -> Option<(&str, &str)> {
     name.strip_prefix(PREFIX)?.split_once('.')
 }
 
-/// Listener names may contain dots, so the property is matched at the end.
+/// Listener names may contain dots, so the property is matched at the end. The longest match counts, because
+/// one property's name can end with another's.
 fn split(name: &str) -> Option<(ListenerName, &'static Property)> {
     let rest = name.strip_prefix(PREFIX)?;
-    table::properties().iter().filter(|property| property.per_listener).find_map(|property| {
-        let listener = rest.strip_suffix(property.name)?.strip_suffix('.')?;
-        Some((ListenerName::parse(listener).ok()?, property))
-    })
+    let matches =
+        table::properties().iter().filter(|property| property.per_listener).filter_map(|property| {
+            let listener = rest.strip_suffix(property.name)?.strip_suffix('.')?;
+            Some((ListenerName::parse(listener).ok()?, property))
+        });
+    matches.max_by_key(|(_, property)| property.name.len())
 }
 
 #[cfg(test)]

@@ -145,15 +145,16 @@ fn missing_authentication(config: &Config, variable: &RawVariable<'_>) -> Option
             enabled.any(|mechanism| !requested.contains(mechanism.name())).then_some("fewer SASL mechanisms")
         }
         property => {
-            let rules = &config.security.tokens.as_ref()?.rules;
+            let mut rules =
+                listeners.iter().flat_map(|listener| &listener.tokens).map(|tokens| &tokens.rules);
             let is_requested = |value: &String| variable.text.split(',').any(|item| item.trim() == value);
-            let is_met = match property {
+            let is_met = rules.all(|rules| match property {
                 "oauthbearer.expected.issuer" => rules.issuer.as_ref().is_some_and(is_requested),
                 "oauthbearer.expected.audience" => {
                     !rules.audiences.is_empty() && rules.audiences.iter().all(is_requested)
                 }
                 _ => true,
-            };
+            });
             (!is_met).then_some("a stricter check of tokens")
         }
     }

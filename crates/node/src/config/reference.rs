@@ -18,7 +18,7 @@ struct DynamicSection {
     keys: &'static [&'static ConfigKey],
 }
 
-fn dynamic_sections() -> [DynamicSection; 7] {
+fn dynamic_sections() -> [DynamicSection; 8] {
     [
         DynamicSection {
             title: "Topic-only configs",
@@ -32,6 +32,12 @@ fn dynamic_sections() -> [DynamicSection; 7] {
                            for all (`--cluster`). See [Availability zones](../operating/zones.md).",
             target: "--cluster",
             keys: table::RACK_KEYS,
+        },
+        DynamicSection {
+            title: "OAuth configs",
+            introduction: "This config is set at run time for the whole cluster. See [Single sign-on](../operating/oauth.md#groups).",
+            target: "--cluster",
+            keys: table::OAUTH_KEYS,
         },
         DynamicSection {
             title: "Consumer group configs",

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use vltava_transport::{Pem, WebAddress};
+use vltava_transport::{Pem, ProxyAddress, WebAddress};
 use zeroize::Zeroizing;
 
 use super::build::ConfigBuilder;
@@ -15,6 +15,7 @@ pub struct SchemaRegistryConfig {
     pub urls: Vec<WebAddress>,
     pub truststore: Option<Pem>,
     pub keystore: Option<Pem>,
+    pub proxy: Option<ProxyAddress>,
     /// `USER:PASSWORD`.
     pub user_info: Option<Zeroizing<String>>,
 }
@@ -38,6 +39,12 @@ impl ConfigBuilder {
             format!("write each address as https://HOST:PORT; a user and a password go into `{USER_INFO}`");
         let urls =
             urls.inspect_err(|_| self.reject(URL, "is not a URL, or contains credentials", advice)).ok()?;
-        Some(SchemaRegistryConfig { urls, truststore, keystore, user_info })
+        let proxy = self.proxy("schema.registry.proxy.url");
+        Some(SchemaRegistryConfig { urls, truststore, keystore, proxy, user_info })
+    }
+
+    pub(super) fn proxy(&mut self, name: &'static str) -> Option<ProxyAddress> {
+        let proxy = self.text(name).filter(|text| !text.is_empty())?.parse::<ProxyAddress>();
+        proxy.inspect_err(|error| self.reject(name, "is not the URL of a proxy", error.to_string())).ok()
     }
 }

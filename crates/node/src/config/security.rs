@@ -9,6 +9,7 @@ mod listener;
 mod nodes;
 #[cfg(test)]
 mod tests;
+mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -17,20 +18,19 @@ use std::time::Duration;
 use vltava_model::configs::nearest;
 use vltava_security::principal::{Principal, super_users};
 use vltava_security::sasl::Mechanism;
-use vltava_security::sasl::token::TokenRules;
 use vltava_security::sasl::{MAX_NAME, MAX_PASSWORD};
-use vltava_transport::{ClientAuth, ClientTlsOptions, Pem};
+use vltava_transport::{ClientAuth, ClientTlsOptions};
 use zeroize::Zeroizing;
 
 pub use self::kerberos::KerberosConfig;
 pub use self::listener::ListenerSecurity;
+pub use self::tokens::TokensConfig;
 use super::address::{ListenerName, Listeners, SecurityProtocol};
 use super::build::ConfigBuilder;
 use super::names;
 use super::property::Value;
 
 const PROTOCOLS: &str = "listener.security.protocol.map";
-const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 
 #[derive(Clone, Debug)]
 pub struct SecurityConfig {
@@ -47,8 +47,6 @@ pub struct SecurityConfig {
     pub metrics_open: bool,
     /// How users log in to see `/metrics`: `sasl.enabled.mechanisms`.
     pub metrics_mechanisms: Vec<Mechanism>,
-    /// How tokens are checked; `None` if they are refused.
-    pub tokens: Option<TokensConfig>,
     /// `connections.max.reauth.ms`; `None` if a login lasts as long as the connection.
     pub session_max: Option<Duration>,
     /// `audit.log.allowed.enable`.
@@ -80,19 +78,6 @@ impl SecurityConfig {
              \"SCHEMA_REGISTRY:SASL_SSL\" to `listener.security.protocol.map`, and set `schema.registry.enable = true`",
         )
     }
-}
-
-/// `sasl.oauthbearer.*`.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct TokensConfig {
-    /// `sasl.oauthbearer.jwks.endpoint.url`: a URL, or the path of a file.
-    pub keys: String,
-    /// Authorities for the server that has the keys, in addition to those of the system.
-    pub truststore: Option<Pem>,
-    /// How often the keys are read again.
-    pub refresh: Duration,
-    /// The requirements for a token.
-    pub rules: TokenRules,
 }
 
 /// A user whose password is in the config file.
@@ -136,6 +121,7 @@ impl ConfigBuilder {
             secured.insert(listener.name.clone(), self.listener_security(&listener.name, protocol, warnings));
         }
         self.check_keystores(&secured);
+        self.check_prefixes(&secured);
         let http = secured.get(&ListenerName::Http).map(|http| http.protocol);
         let is_open = http != Some(SecurityProtocol::Ssl)
             && !secured.values().any(|listener| listener.protocol.has_logins());
@@ -146,7 +132,6 @@ impl ConfigBuilder {
             allow_if_no_acl: self.boolean("allow.everyone.if.no.acl.found").unwrap_or_default(),
             metrics_open: self.boolean("metrics.anonymous.enable").unwrap_or(is_open),
             metrics_mechanisms: self.metrics_mechanisms(),
-            tokens: self.tokens(),
             session_max: Some(self.millis("connections.max.reauth.ms")).filter(|max| !max.is_zero()),
             audit_allowed: self.boolean("audit.log.allowed.enable").unwrap_or_default(),
             quota_window_count: u32::try_from(self.integer("quota.window.num")).unwrap_or(1),
@@ -215,29 +200,6 @@ impl ConfigBuilder {
             true => PROTOCOLS,
             false => "listeners",
         }
-    }
-
-    fn tokens(&mut self) -> Option<TokensConfig> {
-        let (defaults, audiences) = (TokenRules::default(), self.list("sasl.oauthbearer.expected.audience"));
-        let rules = TokenRules {
-            audiences: audiences.into_iter().filter(|audience| !audience.is_empty()).collect(),
-            issuer: self.text("sasl.oauthbearer.expected.issuer").filter(|issuer| !issuer.is_empty()),
-            subject_claim: self.text("sasl.oauthbearer.sub.claim.name").unwrap_or(defaults.subject_claim),
-            scope_claim: self.text("sasl.oauthbearer.scope.claim.name").unwrap_or(defaults.scope_claim),
-            clock_skew: Duration::from_secs(self.unsigned("sasl.oauthbearer.clock.skew.seconds")),
-        };
-        let refresh = self.millis("sasl.oauthbearer.jwks.endpoint.refresh.ms");
-        let keys = self.text(JWKS_URL)?;
-        let keys = match keys.split_once("://") {
-            Some(("http" | "https" | "file", _)) => keys,
-            None if !keys.is_empty() => self.path(JWKS_URL)?.display().to_string(),
-            _ => {
-                let advice = "write one that begins with https://, or name a file";
-                self.reject(JWKS_URL, format!("\"{keys}\" is not a valid JWKS address"), advice);
-                return None;
-            }
-        };
-        Some(TokensConfig { keys, truststore: self.general_truststore(), refresh, rules })
     }
 
     fn first_user(&mut self) -> Option<PasswordUser> {

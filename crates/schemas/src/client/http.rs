@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use tokio::sync::OnceCell;
-use vltava_transport::{ClientTls, ClientTlsOptions, Dialer, Pem, WebAddress, WebError, WebRequest};
+use vltava_transport::{Pem, ProxyAddress, WebAddress, WebOptions};
+use vltava_web::{WebClient, WebError, WebRequest};
 
 use super::transport::{RegistryError, Request, Transport};
 
@@ -24,13 +24,14 @@ pub struct RegistryOptions {
     pub truststore: Option<Pem>,
     /// The client's private key and certificate chain.
     pub keystore: Option<Pem>,
+    pub proxy: Option<ProxyAddress>,
 }
 
 pub struct HttpTransport {
     options: RegistryOptions,
     /// The index of the URL that answered last.
     preferred: AtomicUsize,
-    tls: OnceCell<ClientTls>,
+    client: WebClient,
 }
 
 #[async_trait::async_trait]
@@ -54,7 +55,9 @@ impl Transport for HttpTransport {
 
 impl HttpTransport {
     pub fn new(options: RegistryOptions) -> Self {
-        Self { options, preferred: AtomicUsize::new(0), tls: OnceCell::new() }
+        let RegistryOptions { truststore, keystore, proxy, .. } = options.clone();
+        let client = WebClient::new(WebOptions { truststore, keystore, proxy, ..WebOptions::default() });
+        Self { options, preferred: AtomicUsize::new(0), client }
     }
 
     async fn send_to(&self, base: &WebAddress, request: &Request) -> Result<Bytes, RegistryError> {
@@ -63,7 +66,6 @@ impl HttpTransport {
         let url: WebAddress = format!("{}{}", base.to_string().trim_end_matches('/'), request.path)
             .parse()
             .map_err(|error| unavailable(&error))?;
-        let dialer = self.dialer(base).await.map_err(|error| unavailable(&error))?;
         let user_info = self.options.user_info.as_ref();
         let authorization = user_info.map(|user_info| format!("Basic {}", BASE64_STANDARD.encode(user_info)));
         let web_request = WebRequest {
@@ -73,10 +75,14 @@ impl HttpTransport {
             // are compared with a record's topic.
             flag_header: (!request.path.starts_with("/schemas/"))
                 .then_some("confluent-accept-unknown-properties"),
-            document: request.body.clone(),
+            body: request.body.clone(),
+            is_form: false,
         };
-        match tokio::time::timeout(request.timeout, url.exchange(&dialer, web_request, RESPONSE_BYTES_MAX))
-            .await
+        match tokio::time::timeout(
+            request.timeout,
+            self.client.exchange(&url, web_request, RESPONSE_BYTES_MAX),
+        )
+        .await
         {
             // A proxy's maintenance page must not keep the other instances from being tried.
             Ok(Ok(response)) if response.status == 200 && response.body.trim_ascii().starts_with(b"<") => {
@@ -90,20 +96,5 @@ impl HttpTransport {
             Ok(Err(error)) => Err(unavailable(&error)),
             Err(_) => Err(unavailable(&format!("no answer within {} s", request.timeout.as_secs()))),
         }
-    }
-
-    async fn dialer(&self, url: &WebAddress) -> Result<Dialer, String> {
-        if !url.is_https() {
-            return Ok(Dialer::default());
-        }
-        let RegistryOptions { keystore, truststore, .. } = self.options.clone();
-        let loaded = self.tls.get().cloned();
-        let load = tokio::task::spawn_blocking(move || match loaded {
-            // A node outlives its certificates.
-            Some(tls) => tls.refresh().map(|_| tls),
-            None => ClientTls::new(ClientTlsOptions { keystore, truststore, check_name: true }),
-        });
-        let tls = load.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
-        Ok(Dialer::tls(self.tls.get_or_init(|| std::future::ready(tls)).await.clone()))
     }
 }

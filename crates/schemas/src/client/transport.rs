@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde::Deserialize;
-pub use vltava_transport::{WebMethod as Method, WebResponse as Response};
+pub use vltava_web::{Method, WebResponse as Response};
 
 pub struct Request {
     pub method: Method,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use vltava_model::access::acl::ANY;
 use vltava_model::access::{Acl, PatternType};
 
+use super::Requester;
 use crate::principal::Principal;
 
 /// The principal of entries for everybody.
@@ -39,11 +40,12 @@ impl AclIndex {
         Self { callers: callers.collect(), named }
     }
 
-    /// The entries for a caller: its own and those for everybody, for its host and for all hosts.
-    pub(super) fn callers(&self, principal: &Principal, host: IpAddr) -> impl Iterator<Item = &Patterns> {
+    /// The entries for a caller: its own, its groups' and everybody's, for its host and for all hosts.
+    pub(super) fn callers(&self, requester: Requester<'_>, host: IpAddr) -> impl Iterator<Item = &Patterns> {
         let hosts = [Some(host.to_canonical()), None];
-        [principal.as_str(), EVERYBODY]
+        [requester.user.as_str(), EVERYBODY]
             .into_iter()
+            .chain(requester.groups.unwrap_or_default().iter().map(Principal::as_str))
             .filter_map(move |principal| self.callers.get(principal))
             .flat_map(move |patterns| hosts.into_iter().filter_map(move |host| patterns.get(&host)))
     }

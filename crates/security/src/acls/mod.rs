@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 
+use vltava_model::access::acl::GROUP_PREFIX;
 use vltava_model::access::{Acl, AclOperation, PatternType, Permission, ResourceType};
 
 use self::index::{AclIndex, Patterns};
@@ -43,6 +44,21 @@ pub struct AuthorizerSettings {
 pub struct Authorizer {
     settings: AuthorizerSettings,
     resources: BTreeMap<ResourceType, AclIndex>,
+    has_group_denial: bool,
+}
+
+/// The principals whose ACLs apply to a request.
+#[derive(Clone, Copy)]
+pub struct Requester<'a> {
+    pub user: &'a Principal,
+    /// `None` for a token that does not list them.
+    pub groups: Option<&'a [Principal]>,
+}
+
+impl<'a> From<&'a Principal> for Requester<'a> {
+    fn from(user: &'a Principal) -> Self {
+        Self { user, groups: Some(&[]) }
+    }
 }
 
 /// Whether a request is allowed, and why.
@@ -65,6 +81,8 @@ pub enum DecisionReason<'a> {
     NoAcl,
     /// Some entry names the resource, but none allows the request.
     NotAllowed,
+    /// The user could be in a group that is denied.
+    UnknownGroups,
 }
 
 impl fmt::Display for DecisionReason<'_> {
@@ -75,6 +93,9 @@ impl fmt::Display for DecisionReason<'_> {
             Self::Acl(acl) => acl.fmt(f),
             Self::NoAcl => f.write_str("no ACL names the resource"),
             Self::NotAllowed => f.write_str("no ACL allows it"),
+            Self::UnknownGroups => {
+                f.write_str("its token lists no groups, and an ACL denies access to a group")
+            }
         }
     }
 }
@@ -83,29 +104,35 @@ impl Authorizer {
     /// Builds an index of all entries.
     pub fn new(settings: AuthorizerSettings, acls: impl IntoIterator<Item = Acl>) -> Self {
         let mut resources: BTreeMap<_, Vec<Acl>> = BTreeMap::new();
+        let mut has_group_denial = false;
         for acl in acls {
+            has_group_denial |= acl.permission == Permission::Deny && acl.principal.starts_with(GROUP_PREFIX);
             resources.entry(acl.resource).or_default().push(acl);
         }
         let resources =
             resources.into_iter().map(|(resource, acls)| (resource, AclIndex::new(acls))).collect();
-        Self { settings, resources }
+        Self { settings, resources, has_group_denial }
     }
 
-    /// Whether `principal` on `host` may do `operation` on the resource `name`.
+    pub fn has_group_denial(&self) -> bool {
+        self.settings.enabled && self.has_group_denial
+    }
+
+    /// Whether `requester` on `host` may do `operation` on the resource `name`.
     pub fn decide(
         &self,
-        principal: &Principal,
+        requester: Requester<'_>,
         host: IpAddr,
         operation: AclOperation,
         resource: ResourceType,
         name: &str,
     ) -> Decision<'_> {
-        if let Some(reason) = self.exemption(principal) {
-            return Decision { allowed: true, reason };
+        if let Some(decision) = self.for_all_resources(requester) {
+            return decision;
         }
         let Some(index) = self.resources.get(&resource) else { return self.without_acl() };
         let mut allowing = None;
-        let candidates = index.callers(principal, host).flat_map(|patterns| patterns.matching(name));
+        let candidates = index.callers(requester, host).flat_map(|patterns| patterns.matching(name));
         for acl in candidates.filter(|acl| applies_to(acl, operation)) {
             match acl.permission {
                 Permission::Deny => return Decision { allowed: false, reason: DecisionReason::Acl(acl) },
@@ -119,26 +146,26 @@ impl Authorizer {
         }
     }
 
-    /// Whether `principal` on `host` may do `operation` on at least one resource of the type, whether it
+    /// Whether `requester` on `host` may do `operation` on at least one resource of the type, whether it
     /// exists or not. Idempotent producers need [`AclOperation::Write`] on any topic.
     ///
     /// An entry that allows counts unless everything that it names is denied: `ab` by the prefix `a`, but not
     /// by `abc`.
     pub fn decide_any(
         &self,
-        principal: &Principal,
+        requester: Requester<'_>,
         host: IpAddr,
         operation: AclOperation,
         resource: ResourceType,
     ) -> Decision<'_> {
-        if let Some(reason) = self.exemption(principal) {
-            return Decision { allowed: true, reason };
+        if let Some(decision) = self.for_all_resources(requester) {
+            return decision;
         }
         let Some(index) = self.resources.get(&resource) else { return self.without_acl() };
         if self.settings.allow_if_no_acl && !index.names_all() {
             return self.without_acl();
         }
-        let callers: Vec<&Patterns> = index.callers(principal, host).collect();
+        let callers: Vec<&Patterns> = index.callers(requester, host).collect();
         let denies = |acl: &Acl| acl.permission == Permission::Deny && applies_to(acl, operation);
         let denied = |allowing: &Acl| {
             let pattern = allowing.pattern;
@@ -160,12 +187,14 @@ impl Authorizer {
         }
     }
 
-    /// The reason if access control lists are not checked.
-    fn exemption(&self, principal: &Principal) -> Option<DecisionReason<'static>> {
+    /// The decision, if it does not depend on the request.
+    fn for_all_resources(&self, requester: Requester<'_>) -> Option<Decision<'static>> {
         if !self.settings.enabled {
-            Some(DecisionReason::Disabled)
-        } else if self.settings.super_users.contains(principal) {
-            Some(DecisionReason::SuperUser)
+            Some(Decision { allowed: true, reason: DecisionReason::Disabled })
+        } else if self.settings.super_users.contains(requester.user) {
+            Some(Decision { allowed: true, reason: DecisionReason::SuperUser })
+        } else if self.has_group_denial && requester.groups.is_none() {
+            Some(Decision { allowed: false, reason: DecisionReason::UnknownGroups })
         } else {
             None
         }

@@ -45,8 +45,8 @@ fn ask(authorizer: &Authorizer, request: &str) -> String {
     let resource = ResourceType::from_name(words[2]).unwrap();
     let host = words.get(4).unwrap_or(&"192.168.1.9").parse().unwrap();
     let decision = match words.get(3) {
-        Some(name) => authorizer.decide(&principal, host, operation, resource, name),
-        None => authorizer.decide_any(&principal, host, operation, resource),
+        Some(name) => authorizer.decide((&principal).into(), host, operation, resource, name),
+        None => authorizer.decide_any((&principal).into(), host, operation, resource),
     };
     format!("{}: {}", if decision.allowed { "yes" } else { "no" }, decision.reason)
 }
@@ -284,7 +284,7 @@ proptest! {
                 let principal = principal.parse().unwrap();
                 let host = host.parse().unwrap();
                 for name in NAMES.iter().copied().chain(["abac", "ac", "d"]) {
-                    let decision = authorizer.decide(&principal, host, operation, ResourceType::Topic, name);
+                    let decision = authorizer.decide((&principal).into(), host, operation, ResourceType::Topic, name);
                     prop_assert_eq!(decision.allowed, scan(name), "{:?} {} {:?}", requested, name, decision);
                     if let DecisionReason::Acl(acl) = decision.reason {
                         prop_assert!(acls.contains(acl));
@@ -293,7 +293,7 @@ proptest! {
                 }
                 // Some name begins with each prefix and is none of the others.
                 let some = NAMES.iter().any(|name| scan(name) || scan(&format!("{name}~")));
-                let decision = authorizer.decide_any(&principal, host, operation, ResourceType::Topic);
+                let decision = authorizer.decide_any((&principal).into(), host, operation, ResourceType::Topic);
                 prop_assert_eq!(decision.allowed, some, "{:?} {:?}", requested, decision);
             }
         }

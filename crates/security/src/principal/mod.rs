@@ -17,6 +17,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use thiserror::Error;
+use vltava_model::access::acl::GROUP_PREFIX;
 
 pub use kerberos_rules::KerberosRules;
 pub use mapping::{MappingRules, RulesError, UnmappedName};
@@ -33,6 +34,10 @@ pub struct InvalidPrincipal(String);
 impl Principal {
     pub fn user(name: &str) -> Self {
         Self(format!("User:{name}").into())
+    }
+
+    pub fn group(name: &str) -> Self {
+        Self(format!("{GROUP_PREFIX}{name}").into())
     }
 
     /// A client that has not logged in.

@@ -11,14 +11,15 @@ use std::time::{Duration, SystemTime};
 
 use vltava_model::access::{ScramCredential, ScramMechanism};
 
+use super::claims::Claims;
 use super::gssapi::{self, GssapiState, GssapiStep, TicketVerifier};
 use super::plain::Plain;
 use super::scram::server::{AwaitingProof, challenge};
-use super::token::{TokenError, TokenVerifier};
+use super::token::{Token, TokenError, TokenVerifier};
 use super::{MalformedMessage, Mechanism, Nonce, PasswordVerifier, bearer, excerpt};
 
 /// The maximum size of a message in bytes. Tokens are the longest.
-pub const MAX_MESSAGE: usize = 32 << 10;
+pub const MAX_MESSAGE: usize = 60 << 10;
 
 /// The users who can log in with a password.
 pub trait Users {
@@ -32,7 +33,19 @@ pub struct ServerContext<'a, U> {
     pub passwords: &'a PasswordVerifier,
     /// `None` if no tokens are accepted.
     pub tokens: Option<&'a TokenVerifier>,
+    /// A token must list its user's groups in this claim, because an ACL denies access to a group.
+    pub required_claim: Option<&'a str>,
     pub now: SystemTime,
+}
+
+impl<U> ServerContext<'_, U> {
+    pub fn check_token(&self, token: &str) -> Result<Token, LoginFailure> {
+        let token = self.tokens.ok_or(LoginFailure::NoTokens)?.check(token, self.now)?;
+        match self.required_claim.filter(|claim| token.claims.groups(claim).is_none()) {
+            Some(claim) => Err(TokenError::Groups(claim.to_owned()).into()),
+            None => Ok(token),
+        }
+    }
 }
 
 /// A login that waits for the client's next message.
@@ -62,6 +75,8 @@ pub enum ExchangeStep {
         response: Vec<u8>,
         /// The time until the client has to log in again. Never zero, which means "never" to Kafka clients.
         session_lifetime: Option<Duration>,
+        /// Set for a token.
+        claims: Option<Claims>,
     },
     /// The login has failed. The client gets [`Mechanism::refusal`].
     Refused(LoginFailure),
@@ -85,6 +100,9 @@ pub enum LoginFailure {
     /// The server has no keys to verify tokens.
     #[error("tokens are not accepted: no signing keys (JWKS) are available")]
     NoTokens,
+    /// The token may be valid, so the client must not give up.
+    #[error("the token cannot be verified until the identity provider's signing keys (JWKS) can be read")]
+    KeysUnavailable,
     #[error("token refused: {0}")]
     Token(#[from] TokenError),
     #[error("Kerberos: {reason}")]
@@ -98,7 +116,7 @@ pub enum LoginFailure {
 impl LoginFailure {
     /// Whether the same credentials may be accepted later.
     pub fn is_retriable(&self) -> bool {
-        matches!(self, Self::Busy | Self::Kerberos { is_retriable: true, .. })
+        matches!(self, Self::Busy | Self::KeysUnavailable | Self::Kerberos { is_retriable: true, .. })
     }
 
     /// Whether a token could not be verified for lack of a key: the issuer's keys may have changed.
@@ -178,7 +196,12 @@ impl Exchange {
                 let Plain { authorisation_id, name, password } = Plain::parse(message)?;
                 may_act_as(name, Some(authorisation_id).filter(|id| !id.is_empty()))?;
                 server.passwords.check(server.users, name, password)?;
-                Ok(ExchangeStep::Done { name: name.into(), response: Vec::new(), session_lifetime: None })
+                Ok(ExchangeStep::Done {
+                    name: name.into(),
+                    response: Vec::new(),
+                    session_lifetime: None,
+                    claims: None,
+                })
             }
             ExchangeState::ScramFirst(mechanism, nonce) => {
                 let (challenged, response) =
@@ -190,12 +213,10 @@ impl Exchange {
             }
             ExchangeState::ScramFinal(challenged) => {
                 let (name, response) = challenged.finish(message)?;
-                Ok(ExchangeStep::Done { name, response, session_lifetime: None })
+                Ok(ExchangeStep::Done { name, response, session_lifetime: None, claims: None })
             }
             ExchangeState::Bearer => Ok(match admit_token(message, server) {
-                Ok((name, lifetime)) => {
-                    ExchangeStep::Done { name, response: Vec::new(), session_lifetime: Some(lifetime) }
-                }
+                Ok(done) => done,
                 Err(refusal) => ExchangeStep::Continue {
                     exchange: Self(ExchangeState::BearerRefused(refusal)),
                     response: bearer::REFUSAL.into(),
@@ -207,22 +228,27 @@ impl Exchange {
                     ExchangeStep::Continue { exchange: Self(ExchangeState::Gssapi(state)), response }
                 }
                 GssapiStep::Done(name) => {
-                    ExchangeStep::Done { name, response: Vec::new(), session_lifetime: None }
+                    ExchangeStep::Done { name, response: Vec::new(), session_lifetime: None, claims: None }
                 }
             }),
         }
     }
 }
 
-/// Returns the user of a token, and how long the login lasts.
-fn admit_token<U>(message: &[u8], server: &ServerContext<'_, U>) -> Result<(String, Duration), LoginFailure> {
+fn admit_token<U>(message: &[u8], server: &ServerContext<'_, U>) -> Result<ExchangeStep, LoginFailure> {
     let message = bearer::Bearer::parse(message)?;
-    let token = server.tokens.ok_or(LoginFailure::NoTokens)?.check(message.token, server.now)?;
-    may_act_as(&token.subject, message.authorisation_id.as_deref())?;
+    let token = server.check_token(message.token)?;
+    let prefix = server.tokens.map_or("", |tokens| &tokens.rules.prefix);
+    may_act_as(&token.subject[prefix.len()..], message.authorisation_id.as_deref())?;
     // A token that has just expired may be accepted because of the tolerated clock difference. It then lasts
     // for a second.
     let lifetime = token.expires.duration_since(server.now).unwrap_or_default().max(Duration::from_secs(1));
-    Ok((token.subject, lifetime))
+    Ok(ExchangeStep::Done {
+        name: token.subject,
+        response: Vec::new(),
+        session_lifetime: Some(lifetime),
+        claims: Some(token.claims),
+    })
 }
 
 /// Checks that a client wants to act as itself. Acting for others is not supported.

@@ -7,6 +7,7 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use p521::ecdsa::signature::Verifier;
 use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde::Deserialize;
 
@@ -19,7 +20,11 @@ pub const MAX_DOCUMENT: usize = 1 << 20;
 const MAX_KEYS: usize = 64;
 
 /// The keys of an issuer for supported algorithms.
-pub struct Jwks(Vec<Key>);
+pub struct Jwks {
+    keys: Vec<Key>,
+    /// The ids of the signing keys that are invalid, or for an unsupported algorithm.
+    pub skipped: Vec<String>,
+}
 
 #[derive(Debug, thiserror::Error)]
 pub enum JwksError {
@@ -31,7 +36,7 @@ pub enum JwksError {
     TooMany(usize),
     /// No key is for a supported algorithm.
     #[error(
-        "none of the {0} keys in the set is for signatures by RSA of 2048 bits and more, or on the curves P-256 or P-384"
+        "none of the {0} keys in the set is for signatures by RSA of 2048 bits and more, or on the curves P-256, P-384, P-521 or Ed25519"
     )]
     NoKeys(usize),
 }
@@ -47,6 +52,8 @@ enum PublicKey {
     Rsa(RsaPublicKeyComponents<Vec<u8>>),
     P256(Vec<u8>),
     P384(Vec<u8>),
+    P521(Box<p521::ecdsa::VerifyingKey>),
+    Ed25519(Vec<u8>),
 }
 
 /// The signature algorithm of a token.
@@ -55,6 +62,8 @@ enum Algorithm {
     Rsa(&'static RsaParameters),
     P256,
     P384,
+    P521,
+    Ed25519,
 }
 
 /// A key in a document. Other members are ignored.
@@ -90,9 +99,18 @@ impl Jwks {
         if found > MAX_KEYS {
             return Err(JwksError::TooMany(found));
         }
-        let understood = keys.into_iter().filter_map(|key| JsonWebKey::deserialize(key).ok());
-        let usable: Vec<Key> = understood.filter_map(JsonWebKey::into_key).collect();
-        if usable.is_empty() { Err(JwksError::NoKeys(found)) } else { Ok(Self(usable)) }
+        let mut set = Self { keys: Vec::new(), skipped: Vec::new() };
+        for key in &keys {
+            let parsed = JsonWebKey::deserialize(key).ok();
+            if parsed.as_ref().is_some_and(|key| !key.is_for_signatures()) {
+                continue;
+            }
+            match parsed.and_then(JsonWebKey::into_key) {
+                Some(key) => set.keys.push(key),
+                None => set.skipped.push(excerpt(key["kid"].as_str().unwrap_or("without id"))),
+            }
+        }
+        if set.keys.is_empty() { Err(JwksError::NoKeys(found)) } else { Ok(set) }
     }
 
     /// Verifies a signature with the key that a token names, or with any key if it names none.
@@ -105,7 +123,7 @@ impl Jwks {
     ) -> Result<(), TokenError> {
         let how = Algorithm::named(algorithm).ok_or_else(|| TokenError::Algorithm(excerpt(algorithm)))?;
         let mut candidates = self
-            .0
+            .keys
             .iter()
             .filter(|key| key.id.is_none() || key_id.is_none() || key.id.as_deref() == key_id)
             .filter(|key| key.algorithm.as_deref().is_none_or(|only| only == algorithm))
@@ -122,7 +140,7 @@ impl Jwks {
 
 impl fmt::Debug for Jwks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.0.iter().map(|key| key.id.as_deref().unwrap_or("without id"))).finish()
+        f.debug_list().entries(self.keys.iter().map(|key| key.id.as_deref().unwrap_or("without id"))).finish()
     }
 }
 
@@ -137,6 +155,8 @@ impl Algorithm {
             "PS512" => Self::Rsa(&signature::RSA_PSS_2048_8192_SHA512),
             "ES256" => Self::P256,
             "ES384" => Self::P384,
+            "ES512" => Self::P521,
+            "EdDSA" | "Ed25519" => Self::Ed25519,
             _ => return None,
         })
     }
@@ -149,11 +169,13 @@ impl PublicKey {
             (Self::Rsa(_), Algorithm::Rsa(_))
                 | (Self::P256(_), Algorithm::P256)
                 | (Self::P384(_), Algorithm::P384)
+                | (Self::P521(_), Algorithm::P521)
+                | (Self::Ed25519(_), Algorithm::Ed25519)
         )
     }
 
     fn verify(&self, algorithm: Algorithm, message: &[u8], signature: &[u8]) -> bool {
-        let on_curve = |algorithm, point: &[u8]| {
+        let on_curve = |algorithm: &'static dyn signature::VerificationAlgorithm, point: &[u8]| {
             UnparsedPublicKey::new(algorithm, point).verify(message, signature).is_ok()
         };
         match (self, algorithm) {
@@ -162,22 +184,31 @@ impl PublicKey {
             }
             (Self::P256(point), Algorithm::P256) => on_curve(&signature::ECDSA_P256_SHA256_FIXED, point),
             (Self::P384(point), Algorithm::P384) => on_curve(&signature::ECDSA_P384_SHA384_FIXED, point),
+            (Self::P521(key), Algorithm::P521) => p521::ecdsa::Signature::from_slice(signature)
+                .is_ok_and(|signature| key.verify(message, &signature).is_ok()),
+            (Self::Ed25519(point), Algorithm::Ed25519) => on_curve(&signature::ED25519, point),
             _ => false,
         }
     }
 }
 
 impl JsonWebKey {
+    fn is_for_signatures(&self) -> bool {
+        self.purpose.as_deref().is_none_or(|purpose| purpose == "sig")
+            && self.key_ops.as_ref().is_none_or(|operations| operations.iter().any(|done| done == "verify"))
+    }
+
     fn into_key(self) -> Option<Key> {
-        let signs = self.purpose.as_deref().is_none_or(|purpose| purpose == "sig")
-            && self.key_ops.as_ref().is_none_or(|operations| operations.iter().any(|done| done == "verify"));
-        if !signs {
-            return None;
-        }
         let public = match (self.kty.as_str(), self.crv.as_deref()) {
             ("RSA", _) => self.rsa()?,
             ("EC", Some("P-256")) => PublicKey::P256(self.point(32)?),
             ("EC", Some("P-384")) => PublicKey::P384(self.point(48)?),
+            ("EC", Some("P-521")) => {
+                PublicKey::P521(Box::new(p521::ecdsa::VerifyingKey::from_sec1_bytes(&self.point(66)?).ok()?))
+            }
+            ("OKP", Some("Ed25519")) => {
+                PublicKey::Ed25519(decode(&self.x).filter(|point| point.len() == 32)?)
+            }
             _ => return None,
         };
         Some(Key { id: self.kid, algorithm: self.alg, public })
@@ -195,12 +226,13 @@ impl JsonWebKey {
     /// The uncompressed point with both coordinates, each with `length` bytes.
     fn point(&self, length: usize) -> Option<Vec<u8>> {
         const UNCOMPRESSED: u8 = 4;
-        let x = decode(&self.x)?;
-        let y = decode(&self.y)?;
-        (x.len() == length && y.len() == length).then(|| [&[UNCOMPRESSED][..], &x, &y].concat())
+        // Some issuers drop the leading zero bytes, which half of the coordinates on P-521 have.
+        let padded = |bytes: Vec<u8>| Some([vec![0; length.checked_sub(bytes.len())?], bytes].concat());
+        Some([vec![UNCOMPRESSED], padded(decode(&self.x)?)?, padded(decode(&self.y)?)?].concat())
     }
 }
 
+/// Like Kafka, it also accepts padding and the standard alphabet.
 fn decode(member: &Option<String>) -> Option<Vec<u8>> {
-    BASE64.decode(member.as_deref()?).ok()
+    BASE64.decode(member.as_deref()?.trim_end_matches('=').replace('+', "-").replace('/', "_")).ok()
 }

@@ -36,7 +36,7 @@ impl Broker {
     fn server(&self) -> ServerContext<'_, UserTable> {
         let Self { users, passwords, tokens } = self;
         let now: SystemTime = UNIX_EPOCH + Duration::from_secs(NOW);
-        ServerContext { users, passwords, tokens: tokens.as_ref(), now }
+        ServerContext { users, passwords, tokens: tokens.as_ref(), required_claim: None, now }
     }
 
     /// Takes the first message of a login.

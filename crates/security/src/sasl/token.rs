@@ -9,6 +9,7 @@ use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Map, Value};
 
+use super::claims::{Claims, find_claim};
 use super::jwks::Jwks;
 use super::{MAX_NAME, excerpt};
 
@@ -37,6 +38,8 @@ pub struct TokenRules {
     pub scope_claim: String,
     /// `sasl.oauthbearer.clock.skew.seconds`: the tolerated difference of the issuer's clock.
     pub clock_skew: Duration,
+    /// `sasl.oauthbearer.principal.prefix`: precedes the names of this issuer's users and groups.
+    pub prefix: String,
 }
 
 impl Default for TokenRules {
@@ -47,6 +50,7 @@ impl Default for TokenRules {
             subject_claim: "sub".into(),
             scope_claim: "scope".into(),
             clock_skew: Duration::from_secs(30),
+            prefix: String::new(),
         }
     }
 }
@@ -55,8 +59,7 @@ impl Default for TokenRules {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Token {
     pub subject: String,
-    /// The permissions that the issuer grants to the user.
-    pub scopes: Vec<String>,
+    pub claims: Claims,
     pub expires: SystemTime,
 }
 
@@ -66,10 +69,12 @@ pub enum TokenError {
     #[error("not a signed JSON Web Token: {0}")]
     Malformed(&'static str),
     /// The algorithm is not supported, or offers no protection.
-    #[error("signed by {0:?}: accepted are RS256, RS384, RS512, PS256, PS384, PS512, ES256 and ES384")]
+    #[error(
+        "signed by {0:?}: accepted are RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, ES512 and EdDSA"
+    )]
     Algorithm(String),
     /// The issuer may have new keys: the caller should read them again, though not for every such token.
-    #[error("no signing key matches it: id {id:?}, algorithm {algorithm}")]
+    #[error("no signing key matches it: id {:?}, algorithm {algorithm}", id.as_deref().unwrap_or_default())]
     UnknownKey { id: Option<String>, algorithm: String },
     /// The token was created or changed by somebody else.
     #[error("its signature is wrong")]
@@ -84,12 +89,16 @@ pub enum TokenError {
         /// In seconds.
         ahead: i64,
     },
-    #[error("its issuer {0:?} is not the expected one")]
+    #[error("its issuer {:?} is not the expected one", .0.as_deref().unwrap_or_default())]
     Issuer(Option<String>),
     #[error("its audience {0:?} includes no expected audience")]
     Audience(Vec<String>),
     #[error("its claim {0:?} is not a valid user name")]
     Subject(String),
+    #[error(
+        "its claim {0:?} is missing, too long or not a list of groups, and an ACL denies access to a group"
+    )]
+    Groups(String),
 }
 
 #[derive(Deserialize)]
@@ -107,17 +116,18 @@ impl TokenVerifier {
         });
         let (signed, header, claims, signature) =
             parts.ok_or(TokenError::Malformed("it does not have three parts"))?;
-        let header: Header = json(header)?;
+        let header: Header = json(&decode(header)?)?;
         if header.crit.is_some() {
             return Err(TokenError::Malformed("it has unsupported critical header extensions"));
         }
         self.keys.verify(&header.alg, header.kid.as_deref(), signed.as_bytes(), &decode(signature)?)?;
-        self.rules.accept(&json(claims)?, now)
+        self.rules.accept(decode(claims)?, now)
     }
 }
 
 impl TokenRules {
-    fn accept(&self, claims: &Map<String, Value>, now: SystemTime) -> Result<Token, TokenError> {
+    fn accept(&self, document: Vec<u8>, now: SystemTime) -> Result<Token, TokenError> {
+        let claims: &Map<String, Value> = &json(&document)?;
         let expires = self.check_times(claims, now)?;
 
         let issuer = claims.get("iss").and_then(Value::as_str);
@@ -132,13 +142,15 @@ impl TokenRules {
             return Err(TokenError::Audience(audiences.into_iter().map(excerpt).collect()));
         }
 
-        let subject = claims.get(&self.subject_claim).and_then(Value::as_str).unwrap_or_default();
+        let subject = find_claim(claims, &self.subject_claim).and_then(Value::as_str).unwrap_or_default();
         if subject.trim().is_empty() || subject.len() > MAX_NAME {
             return Err(TokenError::Subject(self.subject_claim.clone()));
         }
-        let scopes = claims.get(&self.scope_claim).map(texts).unwrap_or_default();
-        let scopes = scopes.into_iter().flat_map(str::split_whitespace).map(String::from).collect();
-        Ok(Token { subject: subject.into(), scopes, expires })
+        Ok(Token {
+            subject: format!("{}{subject}", self.prefix),
+            claims: Claims::new(document, self),
+            expires,
+        })
     }
 
     /// Checks the times of a token, and returns its expiration.
@@ -181,9 +193,8 @@ fn texts(claim: &Value) -> Vec<&str> {
     }
 }
 
-fn json<T: DeserializeOwned>(part: &str) -> Result<T, TokenError> {
-    serde_json::from_slice(&decode(part)?)
-        .map_err(|_| TokenError::Malformed("a part is not the expected JSON"))
+fn json<T: DeserializeOwned>(part: &[u8]) -> Result<T, TokenError> {
+    serde_json::from_slice(part).map_err(|_| TokenError::Malformed("a part is not the expected JSON"))
 }
 
 fn decode(part: &str) -> Result<Vec<u8>, TokenError> {

@@ -48,8 +48,8 @@ pub use windows::WindowBudget;
 /// The most concurrent streams on one connection.
 const STREAMS_MAX: u32 = 10_000;
 
-/// The largest size of a request's headers, in bytes. The library's default is 16 MiB.
-const HEADER_BYTES_MAX: u32 = 16 << 10;
+/// The largest size of a request's headers, in bytes. It leaves room for a token that lists hundreds of groups.
+const HEADER_BYTES_MAX: u32 = 64 << 10;
 
 /// A response produces no further message while this many of its bytes are unsent.
 const SEND_BUFFER_BYTES: usize = 400 << 10;

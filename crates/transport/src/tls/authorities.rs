@@ -1,10 +1,11 @@
-//! Finds authorities in a truststore whose signatures can't be verified: every certificate that they sign is
-//! refused, which surprises whoever added them.
+//! Finds the CAs of a truststore that deserve a warning: unusable ones, and those that have a second purpose.
+
+use std::sync::Arc;
 
 use x509_cert::der::{AnyRef, Decode, Encode};
 
 use super::error::TlsError;
-use super::reload::Stores;
+use super::reload::{Stores, Text};
 use super::{Pem, algorithms, pem, subject_text};
 
 /// The size of an RSA key with 2048 bits. Shorter keys are refused.
@@ -16,9 +17,7 @@ const RSA_MIN: usize = 2048 / 8;
 /// # Errors
 /// If the truststore can't be read.
 pub fn unusable_authorities(truststore: &Pem) -> Result<Vec<String>, TlsError> {
-    let stores = Stores { keystore: None, truststore: Some(truststore.clone()) };
-    let texts = stores.read(&Stores { keystore: None, truststore: None })?;
-    let text = texts.truststore.expect("it was read");
+    let text = read(truststore)?;
     let certificates = pem::certificates(&text)?;
     let unusable = certificates.iter().filter_map(|der| {
         // An unreadable certificate is reported by whoever uses the truststore.
@@ -34,6 +33,20 @@ pub fn unusable_authorities(truststore: &Pem) -> Result<Vec<String>, TlsError> {
         })
     });
     Ok(unusable.collect())
+}
+
+/// The subjects of the CAs that both truststores contain. Reads the files, which blocks.
+pub fn shared_authorities(one: &Pem, other: &Pem) -> Result<Vec<String>, TlsError> {
+    let others = pem::certificates(&*read(other)?)?;
+    let shared = pem::certificates(&*read(one)?)?.into_iter().filter(|der| others.contains(der));
+    let parsed = shared.filter_map(|der| super::parse_certificate(&der).ok());
+    Ok(parsed.map(|certificate| subject_text(certificate.tbs_certificate().subject())).collect())
+}
+
+fn read(truststore: &Pem) -> Result<Arc<Text>, TlsError> {
+    let stores = Stores { keystore: None, truststore: Some(truststore.clone()) };
+    let texts = stores.read(&Stores { keystore: None, truststore: None })?;
+    Ok(texts.truststore.expect("it was read"))
 }
 
 /// Whether signatures with this key can be verified; `None` if it can't be read.

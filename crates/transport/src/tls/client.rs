@@ -100,7 +100,7 @@ impl ClientTls {
     }
 
     /// The settings for the next connection.
-    pub(super) fn config(&self) -> Arc<ClientConfig> {
+    pub fn config(&self) -> Arc<ClientConfig> {
         self.0.get().config.clone()
     }
 

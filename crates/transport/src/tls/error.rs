@@ -103,7 +103,7 @@ pub(super) fn explain(error: io::Error) -> io::Error {
     }
 }
 
-pub(super) fn cause_of(error: &Error) -> String {
+pub fn cause_of(error: &Error) -> String {
     match error {
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
             "the other side speaks no TLS".to_owned()

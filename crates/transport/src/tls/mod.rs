@@ -39,10 +39,10 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 
-pub use authorities::unusable_authorities;
+pub use authorities::{shared_authorities, unusable_authorities};
 pub use certificate::parse_certificate;
 pub use client::{ClientTls, ClientTlsOptions};
-pub use error::TlsError;
+pub use error::{TlsError, cause_of as explain_tls_error};
 pub use handshake_test::{HandshakeMismatch, test_handshake};
 pub use server::{ClientAuth, ServerTls, ServerTlsOptions};
 pub use subject::subject_text;
@@ -99,7 +99,7 @@ impl fmt::Debug for Pem {
 }
 
 /// The cryptography for all connections, independent of the default of the process.
-fn provider() -> Arc<CryptoProvider> {
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider { signature_verification_algorithms: algorithms::supported(), ..ring() })
 }
 

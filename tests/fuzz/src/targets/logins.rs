@@ -69,7 +69,13 @@ pub(super) fn run(input: &[u8]) {
 fn log_in(mechanism: Mechanism, lines: &[u8]) {
     let passwords = PasswordVerifier::new(b"cluster", &[0; 32]);
     let tokens = tokens();
-    let server = ServerContext { users: &Alice, passwords: &passwords, tokens: Some(&tokens), now: now() };
+    let server = ServerContext {
+        users: &Alice,
+        passwords: &passwords,
+        tokens: Some(&tokens),
+        required_claim: None,
+        now: now(),
+    };
     let mut waiting = Some(Exchange::begin(mechanism, Nonce::new([1; 24])));
     for line in lines.split(|byte| *byte == b'\n') {
         let Some(exchange) = waiting.take() else { break };

@@ -5,7 +5,8 @@ use vltava_security::principal::MappingRules;
 use vltava_security::sasl::Mechanism;
 use vltava_transport::{ClientAuth, Pem, ServerTlsOptions, StorePasswords};
 
-use super::{JWKS_URL, KerberosConfig, PROTOCOLS, PasswordUser};
+use super::tokens::JWKS_URL;
+use super::{KerberosConfig, PROTOCOLS, PasswordUser, TokensConfig};
 use crate::config::address::{ListenerName, SecurityProtocol};
 use crate::config::build::ConfigBuilder;
 use crate::config::names;
@@ -21,6 +22,8 @@ pub struct ListenerSecurity {
     pub mechanisms: Vec<Mechanism>,
     /// Set on a Kafka listener with GSSAPI.
     pub kerberos: Option<KerberosConfig>,
+    /// `None` if tokens are refused.
+    pub tokens: Option<TokensConfig>,
     /// `sasl.server.users`.
     pub users: Vec<PasswordUser>,
     /// Maps names in certificates to users.
@@ -44,6 +47,7 @@ impl ConfigBuilder {
             protocol,
             users: users.iter().filter_map(|user| PasswordUser::parse(user)).collect(),
             tls,
+            tokens: self.tokens(listener),
             kerberos: self.kerberos(listener, &mechanisms),
             mechanisms,
             // Invalid rules were reported already.
@@ -148,7 +152,9 @@ impl ConfigBuilder {
                 "write at least one, as in [\"SCRAM-SHA-512\"]",
             );
         }
-        if mechanisms.contains(&Mechanism::OAuthBearer) && !self.values.contains_key(JWKS_URL) {
+        if mechanisms.contains(&Mechanism::OAuthBearer)
+            && !self.values.contains_key(self.name_for(listener, JWKS_URL))
+        {
             self.reject(
                 key,
                 "has OAUTHBEARER, and there are no keys to check tokens with",

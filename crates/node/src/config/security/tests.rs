@@ -51,7 +51,7 @@ fn without_these_properties_there_is_no_security() {
         assert!(listener.tls.is_none() && listener.mechanisms.is_empty(), "{name}");
     }
     assert!(security.dialing.is_none() && !security.authorizer && security.metrics_open);
-    assert!(security.tokens.is_none() && security.session_max.is_none() && security.first_user.is_none());
+    assert!(security.session_max.is_none() && security.first_user.is_none());
 }
 
 #[test]
@@ -127,7 +127,7 @@ fn tokens_are_checked_with_keys_from_an_address_or_a_file() {
         let text = format!(
             "sasl.oauthbearer.jwks.endpoint.url = \"{url}\"\nsasl.oauthbearer.expected.audience = \"a,b\""
         );
-        security(&text).tokens.unwrap().keys
+        security(&text).listeners[&ListenerName::Grpc].tokens.clone().unwrap().keys
     };
     assert_eq!(keys("https://id/keys"), "https://id/keys");
     assert_eq!(keys("file:///etc/keys.json"), "file:///etc/keys.json");
@@ -229,4 +229,25 @@ fn legal_but_unsafe_settings_are_warnings() {
     }
     let scram = map("KAFKA:SASL_PLAINTEXT") + open + "sasl.enabled.mechanisms = \"SCRAM-SHA-512\"\n";
     assert_eq!(parse(&scram).unwrap().warnings, Vec::<String>::new());
+}
+
+#[test]
+fn a_further_issuer_needs_its_own_prefix_and_inherits_no_credentials() {
+    let with_prefix = |prefix: &str| {
+        parse(&format!(
+            "sasl.oauthbearer.jwks.endpoint.url = \"https://a/keys\"\n\
+             sasl.oauthbearer.jwks.endpoint.token.file = \"token\"\n\
+             listener.name.grpc.sasl.oauthbearer.jwks.endpoint.url = \"https://b/keys\"\n\
+             listener.name.grpc.sasl.oauthbearer.principal.prefix = \"{prefix}\""
+        ))
+    };
+    for (prefix, expected) in
+        [("", "different issuers"), ("ad", "not a valid prefix"), ("a:b:", "not a valid prefix")]
+    {
+        let error = with_prefix(prefix).unwrap_err();
+        assert!(format!("{error:?}").contains(expected), "{error}");
+    }
+    for (name, listener) in with_prefix("b:").unwrap().security.listeners {
+        assert_eq!(listener.tokens.unwrap().token_file.is_none(), name == ListenerName::Grpc);
+    }
 }

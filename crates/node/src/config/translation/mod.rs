@@ -16,6 +16,7 @@ mod bitnami;
 mod draft;
 mod images;
 mod node_security;
+mod oauth;
 mod restrictions;
 mod syntax;
 #[cfg(test)]

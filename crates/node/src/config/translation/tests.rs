@@ -539,3 +539,18 @@ fn a_log_directory_that_a_template_has_not_filled_in_keeps_a_new_node_from_start
         assert_eq!(file(&format!("{KRAFT}{line}")).identity_conflicts.len(), conflicts, "{line}");
     }
 }
+
+#[test]
+fn the_truststore_of_an_identity_provider_is_taken_from_the_jaas_options() {
+    let text = format!(
+        "{KRAFT}{SASL}sasl.enabled.mechanisms=OAUTHBEARER\n\
+         listener.name.external.oauthbearer.sasl.oauthbearer.jwks.endpoint.url=https://id/keys\n\
+         listener.name.external.oauthbearer.sasl.jaas.config=OAuthBearerLoginModule required \
+         ssl.truststore.location='/id.pem' clientSecret=hunter2;"
+    );
+    let config = translate(&text, "", false).unwrap().config;
+    let tokens = config.security.listeners[&ListenerName::Grpc].tokens.clone().unwrap();
+    assert_eq!(tokens.web.truststore, Some(vltava_transport::Pem::File("/id.pem".into())));
+    let warnings = config.warnings.join("\n");
+    assert!(warnings.contains("ignored: clientSecret") && !warnings.contains("hunter2"), "{warnings}");
+}

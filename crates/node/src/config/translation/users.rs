@@ -8,10 +8,10 @@ use vltava_security::sasl::Mechanism;
 
 use super::draft::{Dialect, Draft};
 use super::topology::{Endpoint, Topology};
-use super::{KafkaSetup, bitnami};
+use super::{KafkaSetup, bitnami, oauth};
+use crate::config::KerberosConfig;
 use crate::config::error::ConfigError;
 use crate::config::names::for_listener;
-use crate::config::{KerberosConfig, table};
 
 pub(super) const MECHANISMS: &str = "sasl.enabled.mechanisms";
 pub(super) const USERS: &str = "sasl.server.users";
@@ -40,8 +40,8 @@ pub(super) fn translate(draft: &mut Draft, setup: &KafkaSetup<'_>, topology: &To
             let own_section = format!("{}.{SECTION}", endpoint.name.as_str().to_ascii_lowercase());
             let section = file.get(&own_section).or(file.get(SECTION)).map(Vec::as_slice);
             translate_kerberos(draft, setup, endpoint, section);
+            oauth::translate(draft, &endpoint.name, section);
             translate_users(draft, setup, topology, endpoint, section);
-            move_to_all_listeners(draft, endpoint);
         }
         if draft.dialect == Dialect::Bitnami {
             bitnami::remove_user_variables(draft);
@@ -156,7 +156,7 @@ fn translate_users(
              {SECTION} with user_NAME=\"PASSWORD\""
         ));
     }
-    // The modules of the other mechanisms hold only a broker's own credentials, which certificates replace.
+    // What is left of the modules is only a broker's own credentials, which certificates replace.
     for key in jaas_keys(endpoint) {
         draft.take(&key);
     }
@@ -183,28 +183,6 @@ fn plain_users(modules: &[LoginModule]) -> Result<Passwords, String> {
         return Err("a password has a placeholder `${…}`, which is not expanded".to_owned());
     }
     Ok(users)
-}
-
-/// Kafka has these properties for each listener and mechanism, and this node has them once.
-fn move_to_all_listeners(draft: &mut Draft, endpoint: &Endpoint) {
-    let properties = table::properties().iter().map(|property| property.name);
-    let mechanisms = Mechanism::ALL.iter().map(|it| format!("{}.", it.name().to_ascii_lowercase()));
-    let prefixes: Vec<String> = mechanisms.chain([String::new()]).collect();
-    for name in properties
-        .filter(|name| name.starts_with("sasl.oauthbearer.") || *name == "connections.max.reauth.ms")
-    {
-        for own in prefixes.iter().map(|prefix| for_listener(&endpoint.name, &format!("{prefix}{name}"))) {
-            draft.copy(&own, name);
-            if draft.text(&own).is_some_and(|value| draft.text(name) != Some(value)) {
-                draft.refuse(
-                    &own,
-                    "differs between listeners or mechanisms",
-                    format!("set `{name}` once for all"),
-                );
-            }
-            draft.take(&own);
-        }
-    }
 }
 
 /// The variable that has a JVM option, and the option's value. As in the JVM, the last one counts.

@@ -1,0 +1,117 @@
+//! The identity provider of each listener.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use vltava_security::sasl::token::TokenRules;
+use vltava_transport::{Pem, WebOptions};
+
+use super::ListenerSecurity;
+use crate::config::address::ListenerName;
+use crate::config::build::ConfigBuilder;
+use crate::config::names;
+
+pub(super) const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+const PREFIX: &str = "sasl.oauthbearer.principal.prefix";
+const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+
+/// `sasl.oauthbearer.*`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct TokensConfig {
+    /// `sasl.oauthbearer.jwks.endpoint.url`: a URL, or the path of a file.
+    pub keys: String,
+    pub web: WebOptions,
+    pub node_truststore: Option<Pem>,
+    pub token_file: Option<PathBuf>,
+    pub refresh: Duration,
+    pub max_age: Duration,
+    pub rules: TokenRules,
+}
+
+impl ConfigBuilder {
+    /// `None` if the listener refuses tokens.
+    pub(super) fn tokens(&mut self, listener: &ListenerName) -> Option<TokensConfig> {
+        let proxy = self.proxy(self.name_for(listener, "sasl.oauthbearer.jwks.endpoint.proxy.url"));
+        let name = |name| self.name_for(listener, name);
+        let url = name(JWKS_URL);
+        // One provider's token and CA are not for another.
+        let is_further = self.text(JWKS_URL).is_some_and(|general| Some(general) != self.text(url));
+        let of_provider = |general| Some(name(general)).filter(|set| !is_further || *set != general);
+        let store = of_provider("sasl.oauthbearer.jwks.endpoint.ssl.truststore.location").and_then(|file| {
+            self.store_file(file, name("sasl.oauthbearer.jwks.endpoint.ssl.truststore.password"))
+        });
+        let certificates = of_provider("sasl.oauthbearer.jwks.endpoint.ssl.truststore.certificates")
+            .and_then(|it| self.text(it));
+        Some(TokensConfig {
+            web: WebOptions {
+                truststore: store.or(certificates.map(Pem::Text)),
+                proxy,
+                ..WebOptions::default()
+            },
+            node_truststore: self.general_truststore(),
+            token_file: of_provider("sasl.oauthbearer.jwks.endpoint.token.file").and_then(|it| self.path(it)),
+            refresh: self.millis(name("sasl.oauthbearer.jwks.endpoint.refresh.ms")),
+            max_age: self.millis(name("sasl.oauthbearer.jwks.max.age.ms")),
+            rules: self.token_rules(listener),
+            keys: self.key_source(url)?,
+        })
+    }
+
+    fn token_rules(&self, listener: &ListenerName) -> TokenRules {
+        let name = |name| self.name_for(listener, name);
+        let audiences = self.list(name("sasl.oauthbearer.expected.audience"));
+        TokenRules {
+            audiences: audiences.into_iter().filter(|audience| !audience.is_empty()).collect(),
+            issuer: self.text(name(ISSUER)).filter(|issuer| !issuer.is_empty()),
+            subject_claim: self.text(name("sasl.oauthbearer.sub.claim.name")).unwrap_or_default(),
+            scope_claim: self.text(name("sasl.oauthbearer.scope.claim.name")).unwrap_or_default(),
+            clock_skew: Duration::from_secs(self.unsigned(name("sasl.oauthbearer.clock.skew.seconds"))),
+            prefix: self.text(name(PREFIX)).unwrap_or_default(),
+        }
+    }
+
+    fn key_source(&mut self, name: &'static str) -> Option<String> {
+        let keys = self.text(name)?;
+        match keys.split_once("://") {
+            Some(("http" | "https" | "file", _)) => Some(keys),
+            None if keys.starts_with("file:/") => Some(keys),
+            None if !keys.is_empty() => Some(self.path(name)?.display().to_string()),
+            _ => {
+                let advice = "write one that begins with https://, or name a file";
+                self.reject(name, format!("\"{keys}\" is not a valid JWKS address"), advice);
+                None
+            }
+        }
+    }
+
+    /// Keeps one issuer from naming another's users. A prefix ends at its only colon, so none begins with another.
+    pub(super) fn check_prefixes(&mut self, listeners: &BTreeMap<ListenerName, ListenerSecurity>) {
+        let mut all =
+            Vec::from_iter(listeners.iter().filter_map(|(name, it)| Some((name, it.tokens.as_ref()?))));
+        // The general issuer comes first, so that the errors are about the further ones.
+        all.sort_by_key(|(listener, _)| [JWKS_URL, ISSUER].map(|name| self.name_for(listener, name) != name));
+        let mut owners = BTreeMap::new();
+        for (listener, tokens) in all {
+            let prefix = &tokens.rules.prefix;
+            let is_name = |name: &str| vltava_model::topic_name::validate(name).is_ok();
+            if !prefix.is_empty() && !prefix.strip_suffix(':').is_some_and(is_name) {
+                let advice = "write letters, digits, '.', '_' or '-', and then a colon, as in \"k8s:\"";
+                return self.reject(self.name_for(listener, PREFIX), "is not a valid prefix", advice);
+            }
+            let (owner, first) = *owners.entry(prefix).or_insert((listener, tokens));
+            if first.keys != tokens.keys || first.rules.issuer != tokens.rules.issuer {
+                self.reject(
+                    self.name_for(listener, if first.keys == tokens.keys { ISSUER } else { JWKS_URL }),
+                    format!(
+                        "{listener} and {owner} have different issuers, which could name each other's users"
+                    ),
+                    format!(
+                        "set `{}` to a prefix of its own, such as \"k8s:\"",
+                        names::for_listener(listener, PREFIX)
+                    ),
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Finds a user's groups in the claims of a verified token.
+
+use serde_json::{Map, Value};
+use vltava_model::access::acl::GROUP_PREFIX;
+
+use super::token::TokenRules;
+use crate::principal::Principal;
+
+/// The limit of all groups as a JSON list, so that they fit into the headers of a relayed call.
+const GROUPS_BYTES_MAX: usize = 44 << 10;
+
+/// A session keeps them, because the cluster can choose another claim for groups while it lasts.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Claims {
+    /// As JSON, which takes less memory than its values.
+    document: Box<[u8]>,
+    prefix: Box<str>,
+    scope_claim: Box<str>,
+}
+
+impl Claims {
+    pub fn new(document: Vec<u8>, rules: &TokenRules) -> Self {
+        Self {
+            document: document.into(),
+            prefix: rules.prefix.as_str().into(),
+            scope_claim: rules.scope_claim.as_str().into(),
+        }
+    }
+
+    /// `None` unless the claim has a name or a list of names. A partial list could lack a group that is denied.
+    pub fn groups(&self, claim: &str) -> Option<Vec<Principal>> {
+        let claims = serde_json::from_slice(&self.document).ok()?;
+        let names: Vec<&str> = match find_claim(&claims, claim)? {
+            Value::Array(names) => names.iter().map(Value::as_str).collect::<Option<_>>()?,
+            Value::String(scopes) if *claim == *self.scope_claim => scopes.split_whitespace().collect(),
+            name => vec![name.as_str()?],
+        };
+        let bytes =
+            serde_json::to_vec(&names).ok()?.len() + names.len() * (GROUP_PREFIX.len() + self.prefix.len());
+        let groups = names.iter().map(|name| Principal::group(&format!("{}{name}", self.prefix)));
+        (bytes <= GROUPS_BYTES_MAX).then(|| groups.collect())
+    }
+}
+
+/// Dots separate nested claims, but can also be part of a name, as in `kubernetes.io.namespace`.
+pub(super) fn find_claim<'a>(claims: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
+    claims.get(path).or_else(|| {
+        path.rmatch_indices('.')
+            .find_map(|(dot, _)| find_claim(claims.get(&path[..dot])?.as_object()?, &path[dot + 1..]))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn groups_come_from_a_whole_list_a_name_or_the_scopes() {
+        let document = json!({
+            "realm": { "roles": ["a", "b c"] }, "kubernetes.io": { "namespace": "d e" }, "scope": "f g",
+            "none": [], "mixed": ["a", 1], "long": vec!["a"; 4000],
+        });
+        let claims = Claims::new(
+            document.to_string().into(),
+            &TokenRules { prefix: "x:".into(), ..TokenRules::default() },
+        );
+        for (claim, expected) in [
+            ("realm.roles", Some("[Group:x:a, Group:x:b c]")),
+            ("kubernetes.io.namespace", Some("[Group:x:d e]")),
+            ("scope", Some("[Group:x:f, Group:x:g]")),
+            ("none", Some("[]")),
+            ("absent", None),
+            ("realm", None),
+            ("mixed", None),
+            ("long", None),
+        ] {
+            assert_eq!(
+                claims.groups(claim).map(|groups| format!("{groups:?}")).as_deref(),
+                expected,
+                "{claim}"
+            );
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! HTTP requests to servers outside the cluster.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `client` | requests with this project's TLS settings, size limits and rules for redirects |
+//! | `tokens` | OAuth tokens for a client id and secret |
+
+mod client;
+#[cfg(test)]
+mod tests;
+mod tokens;
+
+pub use client::{WebClient, WebError, WebRequest, WebResponse};
+pub use reqwest::Method;
+pub use tokens::{TokenClient, TokenRequestError};
