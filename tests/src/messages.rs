@@ -98,6 +98,10 @@ impl Grammar {
         self.methods.iter().filter(move |method| method.path.starts_with(&prefix))
     }
 
+    pub fn all_methods(&self) -> &[Method] {
+        &self.methods
+    }
+
     /// An encoded message of this type with random fields. Panics if the type is unknown.
     pub fn message(&self, name: &str, words: &FieldValues, rng: &mut StdRng) -> Vec<u8> {
         let mut bytes = Vec::new();

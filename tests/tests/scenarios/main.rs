@@ -171,6 +171,7 @@ mod share_consumers;
 mod share_figures;
 mod share_groups;
 mod share_races;
+mod sign_on;
 mod stale_metadata;
 mod store_benchmarks;
 mod store_faults;
