@@ -203,6 +203,7 @@ pub(crate) async fn serve(
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20)
         .max_concurrent_streams(STREAMS_MAX)
+        .http2_max_header_list_size(vltava_transport::HEADER_BYTES_MAX)
         .layer(AuthenticationLayer::new(listener_access))
         .add_service(health)
         .add_service(reflection)

@@ -190,6 +190,16 @@ impl Security {
         self.credentials.refresh()
     }
 
+    /// Gets the first token from the identity provider, if there is one. Otherwise the first call does, within its own timeout.
+    ///
+    /// # Errors
+    /// When the provider cannot be reached, or refuses the client.
+    #[cfg(feature = "oauth")]
+    pub async fn log_in(&self) -> Result<(), vltava_web::TokenRequestError> {
+        let Some(tokens) = &self.tokens else { return Ok(()) };
+        tokens.token().await.map(drop)
+    }
+
     /// For the command line, which routes connections itself.
     #[doc(hidden)]
     pub fn dialer(&self) -> &Dialer {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::header::AUTHORIZATION;
 use tonic::codegen::http::{HeaderValue, Request, Response};
 use tonic::codegen::{BoxFuture, Service};
 use tonic::transport::{Channel, Error};
+use tonic::{Code, Status};
 use vltava_web::TokenClient;
 
 #[derive(Clone, Debug)]
@@ -40,10 +40,19 @@ impl Service<Request<Body>> for TokenChannel {
                 Err(error) => return Ok(Status::unauthenticated(error.to_string()).into_http()),
             };
             let mut header =
-                HeaderValue::try_from(format!("Bearer {token}")).expect("a token is printable ASCII");
+                HeaderValue::try_from(format!("Bearer {}", token.text)).expect("a token is printable ASCII");
             header.set_sensitive(true);
             request.headers_mut().insert(AUTHORIZATION, header);
-            channel.call(request).await
+            let response = channel.call(request).await?;
+            match response.headers().get("grpc-status").map(|code| Code::from_bytes(code.as_bytes())) {
+                None => token.mark_accepted(),
+                Some(Code::Unauthenticated) if tokens.discard(&token) => {
+                    return Ok(Status::unavailable("the token is no longer accepted: requesting a new one")
+                        .into_http());
+                }
+                Some(_) => {}
+            }
+            Ok(response)
         })
     }
 }

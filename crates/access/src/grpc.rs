@@ -190,14 +190,19 @@ impl ListenerAccess {
         })?;
         if self.needs_login() && !self.mechanisms.contains(&mechanism) {
             return Err(Status::unauthenticated(format!(
-                "listener {} does not accept {scheme} authentication: {mechanism} is not among its sasl.enabled.mechanisms",
-                self.listener
+                "listener {} does not accept {scheme} authentication: {mechanism} is not among its sasl.enabled.mechanisms \
+                 (listener.name.{}.sasl.enabled.mechanisms)",
+                self.listener,
+                self.listener.to_ascii_lowercase()
             )));
         }
         let AuthenticatedUser { name, expires, claims } =
             self.authenticate(text).await.map_err(|refusal| {
                 self.audit_login(host, mechanism, Err(&refusal));
                 match mechanism {
+                    Mechanism::OAuthBearer if refusal.is_retriable() => {
+                        Status::unavailable(refusal.to_string())
+                    }
                     _ if refusal.is_retriable() => {
                         Status::unavailable("credentials cannot be verified at the moment: try again")
                     }

@@ -9,7 +9,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 use vltava_security::sasl::LoginFailure;
 use vltava_security::sasl::jwks::{Jwks, JwksError};
-use vltava_security::sasl::token::{TokenRules, TokenVerifier};
+use vltava_security::sasl::token::{TokenError, TokenRules, TokenVerifier};
 use vltava_threads::{joined, offload};
 
 use crate::KeySource;
@@ -87,8 +87,16 @@ impl Issuer {
         self.age(&state).and(state.verifier.clone())
     }
 
-    /// Waits for a read that begins after this call. Only that shows that a key does not exist.
-    pub(crate) async fn renew(&self) -> Result<(), LoginFailure> {
+    /// Waits for a read that begins after this call. Only that shows that a key does not exist. For a wrong signature,
+    /// which rarely means a new key under an old id, a recent read is enough.
+    pub(crate) async fn renew(&self, refusal: &LoginFailure) -> Result<(), LoginFailure> {
+        if self.state.borrow().error.is_some() {
+            return Err(LoginFailure::KeysUnavailable);
+        }
+        let is_recent = self.state.borrow().attempted_at.is_some_and(|at| at.elapsed() < READ_INTERVAL_MIN);
+        if is_recent && *refusal == TokenError::Signature.into() {
+            return Ok(());
+        }
         let requested_at = Some(Instant::now());
         let mut states = self.state.subscribe();
         self.read_request.notify_one();
@@ -203,8 +211,6 @@ mod tests {
     use std::fs;
     use std::path::Path;
 
-    use vltava_security::sasl::token::TokenError;
-
     use super::*;
     use crate::ListenerAccess;
     use crate::testing::{KEYS, token};
@@ -230,7 +236,7 @@ mod tests {
     }
 
     async fn log_in(listener: &ListenerAccess) -> Result<(), LoginFailure> {
-        sleep(Duration::from_millis(1)).await;
+        sleep(READ_INTERVAL_MIN + Duration::from_secs(1)).await;
         listener.authenticate(&token().0).await.map(drop)
     }
 
@@ -245,10 +251,14 @@ mod tests {
         fs::remove_file(&path).unwrap();
         assert_eq!(log_in(&listener).await, Err(LoginFailure::KeysUnavailable));
 
+        fs::write(&path, KEYS.replace("f83O", "AAAA")).unwrap();
+        assert_eq!(log_in(&listener).await, Err(TokenError::Signature.into()));
+        fs::write(&path, KEYS).unwrap();
+        assert_eq!(log_in(&listener).await, Ok(()), "a new key can have an old id");
+
         for (document, is_accepted) in [(KEYS, true), ("<html>", true), (r#"{"keys":[]}"#, false)] {
             fs::write(&path, document).unwrap();
-            sleep(Duration::from_millis(1)).await;
-            assert_eq!(listener.issuer.as_ref().unwrap().renew().await.is_ok(), document == KEYS);
+            sleep(2 * HOUR).await;
             assert_eq!(log_in(&listener).await.is_ok(), is_accepted, "{document}");
         }
     }

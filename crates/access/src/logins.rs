@@ -86,10 +86,10 @@ impl ListenerAccess {
     /// [`Self::audit_login`].
     pub async fn step(&self, exchange: Exchange, message: Bytes) -> ExchangeStep {
         let mut step = self.advance(exchange, &message).await;
-        if step.lacks_key()
+        if let Some(refusal) = step.token_refusal().filter(|refusal| refusal.lacks_key()).cloned()
             && let Some(issuer) = &self.issuer
         {
-            step = match issuer.renew().await {
+            step = match issuer.renew(&refusal).await {
                 Ok(()) => self.advance(self.access.begin(Mechanism::OAuthBearer), &message).await,
                 Err(outage) => ExchangeStep::Refused(outage),
             };
@@ -142,7 +142,7 @@ impl ListenerAccess {
         let check = || self.with_server(false, |server| server.check_token(token));
         let token = match (check(), &self.issuer) {
             (Err(refusal), Some(issuer)) if refusal.lacks_key() => {
-                issuer.renew().await.and_then(|()| check())?
+                issuer.renew(&refusal).await.and_then(|()| check())?
             }
             (checked, _) => checked?,
         };

@@ -47,18 +47,29 @@ pub(crate) async fn authenticate(
     if handshake.error_code != 0 {
         return Err(failure("the listener does not use SASL; check security.protocol"));
     }
-    let login = match credentials {
-        Credentials::Secret(login) => login,
+    match credentials {
+        Credentials::Secret(login) => exchange_secret(connection, login).await,
         Credentials::OAuth { tokens, extensions } => {
             let token = tokens.token().await.map_err(|error| match error.is_retriable {
                 true => Error::unreachable(&address, error),
                 false => failure(&error.to_string()),
             })?;
-            &Login::token_with_extensions(&token, extensions.clone())
-                .map_err(|error| failure(&error.to_string()))?
+            let login = Login::token_with_extensions(&token.text, extensions.clone())
+                .map_err(|error| failure(&error.to_string()))?;
+            match exchange_secret(connection, &login).await {
+                Err(Error::Authentication { .. }) if tokens.discard(&token) => {
+                    Err(Error::unreachable(&address, "it no longer accepts the token: requesting a new one"))
+                }
+                result => result.inspect(|_| token.mark_accepted()),
+            }
         }
-        Credentials::Kerberos(initiator) => return authenticate_with_kerberos(connection, initiator).await,
-    };
+        Credentials::Kerberos(initiator) => authenticate_with_kerberos(connection, initiator).await,
+    }
+}
+
+async fn exchange_secret(connection: &mut Connection, login: &Login) -> Result<Option<Duration>, Error> {
+    let address = connection.address().to_owned();
+    let failure = |reason: &str| Error::Authentication { address: address.clone(), reason: excerpt(reason) };
     let (mut exchange, mut message) = ClientExchange::begin(login, &Nonce::new(rand::random()));
     loop {
         let response = connection.call(&SaslAuthenticateRequest { auth_bytes: message.into() }).await?;

@@ -26,7 +26,9 @@ pub use dial::{
     DialFuture, Dialer, Network, Route, RouteFuture, Router, UNRESOLVED, connect_lazy, dial, install, probe,
 };
 pub use encoded_responses::{EncodedBody, EncodedMessages, WithEncodedMessages};
-pub use grpc_server::{GrpcServer, StallHandler, StallVerdict, WindowBudget, parse_timeout};
+pub use grpc_server::{
+    GrpcServer, HEADER_BYTES_MAX, StallHandler, StallVerdict, WindowBudget, parse_timeout,
+};
 pub use lazy_service::LazyService;
 pub use listen::{Accept, Incoming, Listener};
 pub use messages::{MessageSplitBody, WithRequests, WithResponses};

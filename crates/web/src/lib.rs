@@ -12,4 +12,4 @@ mod tokens;
 
 pub use client::{WebClient, WebError, WebRequest, WebResponse};
 pub use reqwest::Method;
-pub use tokens::{TokenClient, TokenRequestError};
+pub use tokens::{IssuedToken, TokenClient, TokenRequestError};

@@ -133,8 +133,11 @@ async fn a_token_outlasts_an_outage_until_it_expires() {
     let issued = |token: &str| format!("200 OK\r\n\r\n{{\"access_token\":\"{token}\",\"expires_in\":1000}}");
     let down = "503 Service Unavailable\r\n\r\n<html>";
     let refused = "401 Unauthorized\r\n\r\n{\"error\":\"invalid_client\"}";
-    let mut provider =
-        MockServer::start("http", &[down, refused, &issued("one"), &issued("two"), down]).await;
+    let mut provider = MockServer::start(
+        "http",
+        &[down, refused, &issued("one"), &issued("two"), down, &issued("three"), &issued("four")],
+    )
+    .await;
     let client = TokenClient::new(OAuthClient {
         url: provider.url.clone(),
         id: "a".into(),
@@ -145,7 +148,7 @@ async fn a_token_outlasts_an_outage_until_it_expires() {
     });
     let after = async |seconds| {
         client.age_by(Duration::from_secs(seconds));
-        client.token().await.map_err(|error| error.is_retriable)
+        client.token().await.map(|token| token.text.clone()).map_err(|error| error.is_retriable)
     };
     assert_eq!([after(0).await, after(0).await], [Err(true), Err(false)]);
     assert!(provider.request().await.contains("Basic YTpi"));
@@ -153,4 +156,11 @@ async fn a_token_outlasts_an_outage_until_it_expires() {
         assert_eq!(after(seconds).await, Ok(token.into()));
     }
     assert_eq!(after(400).await, Err(true));
+
+    assert_eq!(after(0).await, Ok("three".into()));
+    let refused = client.token().await.unwrap();
+    assert!(!client.discard(&refused), "the next token would be no better");
+    refused.mark_accepted();
+    assert!(client.discard(&refused));
+    assert_eq!(after(0).await, Ok("four".into()));
 }

@@ -2,6 +2,7 @@
 //!
 //! A token is replaced in the background after half of its lifetime, so a short outage of the provider delays no call.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -14,7 +15,7 @@ use vltava_client_config::OAuthClient;
 use vltava_model::locking::MutexExt;
 use vltava_model::text::{excerpt, one_line};
 
-use crate::{Method, WebClient, WebRequest, WebResponse};
+use crate::{Method, WebClient, WebError, WebRequest, WebResponse};
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -22,6 +23,8 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 const REQUEST_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// For a token whose expiry the provider does not reveal.
 const LIFETIME_DEFAULT: Duration = Duration::from_secs(60);
+/// If a broker refuses a token that is this new, it would refuse the next one too.
+const NEW_TOKEN_AGE: Duration = Duration::from_secs(20);
 /// Above the number of mirrors that a cluster can have.
 const SHARED_CLIENTS_MAX: usize = 256;
 const FORM_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'*');
@@ -50,23 +53,30 @@ impl std::fmt::Debug for TokenClient {
 /// It uses the wall clock, which also advances while the machine is suspended.
 #[derive(Default)]
 struct TokenCache {
-    token: Option<IssuedToken>,
+    token: Option<Arc<IssuedToken>>,
     last_attempt: Option<SystemTime>,
     error: Option<TokenRequestError>,
 }
 
-struct IssuedToken {
-    text: Arc<str>,
+pub struct IssuedToken {
+    /// Printable ASCII.
+    pub text: String,
+    was_accepted: AtomicBool,
     requested_at: SystemTime,
     lifetime: Duration,
 }
 
+impl IssuedToken {
+    pub fn mark_accepted(&self) {
+        self.was_accepted.store(true, Ordering::Relaxed);
+    }
+}
+
 impl TokenCache {
     /// The token, unless it has used up this part of its lifetime.
-    fn younger_than(&self, part: f64, now: SystemTime) -> Option<Arc<str>> {
+    fn younger_than(&self, part: f64, now: SystemTime) -> Option<Arc<IssuedToken>> {
         let token = self.token.as_ref()?;
-        (now.duration_since(token.requested_at).ok()? < token.lifetime.mul_f64(part))
-            .then(|| token.text.clone())
+        (now.duration_since(token.requested_at).ok()? < token.lifetime.mul_f64(part)).then(|| token.clone())
     }
 
     fn is_due(&self, now: SystemTime) -> bool {
@@ -95,8 +105,8 @@ impl TokenClient {
         client
     }
 
-    /// Waits for the provider only if there is no valid token. The token is printable ASCII.
-    pub async fn token(self: &Arc<Self>) -> Result<Arc<str>, TokenRequestError> {
+    /// Waits for the provider only if there is no valid token.
+    pub async fn token(self: &Arc<Self>) -> Result<Arc<IssuedToken>, TokenRequestError> {
         let is_due = self.cache.locked().is_due(SystemTime::now());
         if is_due && let Ok(permit) = self.request_permit.clone().try_acquire_owned() {
             let client = self.clone();
@@ -111,9 +121,19 @@ impl TokenClient {
         }
         drop(self.request_permit.acquire().await);
         let cache = self.cache.locked();
-        cache
-            .younger_than(1.0, SystemTime::now())
-            .ok_or_else(|| cache.error.clone().unwrap_or_else(|| self.error("its last one has expired")))
+        cache.younger_than(1.0, SystemTime::now()).ok_or_else(|| {
+            cache.error.clone().unwrap_or_else(|| self.error("its last one has expired or was refused"))
+        })
+    }
+
+    /// Drops a token that a broker has refused. Returns whether a new one may be accepted, as after the provider has
+    /// withdrawn a key.
+    pub fn discard(&self, token: &Arc<IssuedToken>) -> bool {
+        let age = token.requested_at.elapsed().unwrap_or(Duration::MAX);
+        let is_outdated =
+            token.was_accepted.load(Ordering::Relaxed) || age >= NEW_TOKEN_AGE.min(token.lifetime * 3 / 4);
+        self.cache.locked().token.take_if(|cached| is_outdated && Arc::ptr_eq(cached, token));
+        is_outdated
     }
 
     async fn renew(&self) {
@@ -125,7 +145,7 @@ impl TokenClient {
             tracing::warn!(%error, "the OAuth token cannot be renewed: retrying");
         }
         cache.last_attempt = Some(SystemTime::now());
-        cache.error = result.map(|token| cache.token = Some(token)).err();
+        cache.error = result.map(|token| cache.token = Some(Arc::new(token))).err();
     }
 
     async fn request(&self) -> Result<IssuedToken, TokenRequestError> {
@@ -147,7 +167,13 @@ impl TokenClient {
         };
         let requested_at = SystemTime::now();
         let response = WebClient::new(web.clone()).exchange(url, request, RESPONSE_BYTES_MAX).await;
-        self.parse(&response.map_err(|error| self.error(error))?, requested_at)
+        let response = response.map_err(|error| match error {
+            WebError::Tls(_) => self.error(format!(
+                "{error}; its CA belongs in the option ssl.truststore.location of sasl.jaas.config"
+            )),
+            error => self.error(error),
+        });
+        self.parse(&response?, requested_at)
     }
 
     fn parse(
@@ -173,7 +199,7 @@ impl TokenClient {
         let seconds = seconds.or_else(|| seconds_left(text, requested_at));
         let lifetime =
             seconds.map_or(LIFETIME_DEFAULT, |seconds| Duration::from_secs(seconds.min(u32::MAX.into())));
-        Ok(IssuedToken { text: text.into(), requested_at, lifetime })
+        Ok(IssuedToken { text: text.into(), was_accepted: false.into(), requested_at, lifetime })
     }
 
     fn error(&self, reason: impl ToString) -> TokenRequestError {
@@ -197,6 +223,6 @@ impl TokenClient {
     pub(crate) fn age_by(&self, time: Duration) {
         let mut cache = self.cache.locked();
         cache.last_attempt = None;
-        cache.token.iter_mut().for_each(|token| token.requested_at -= time);
+        cache.token.iter_mut().for_each(|token| Arc::get_mut(token).unwrap().requested_at -= time);
     }
 }

@@ -65,7 +65,7 @@ fn acls_of_groups_apply_only_with_a_claim_and_also_at_the_controller() {
     let enable = format!("configs alter --cluster --add-config {CLAIM}=realm.roles");
     run(cluster, &enable).ok();
     run(cluster, allow).ok();
-    let alice = people.login(cluster, "alice", "staff");
+    let alice = people.login(cluster, "alice", &format!("staff{}", ",g".repeat(3000)));
     let bob = people.login(cluster, "bob", "staff,billing");
     let carol = people.login(cluster, "carol", "unknown");
     run_as(cluster, &alice, "topics create orders").ok();

@@ -41,8 +41,10 @@ impl Resources {
 
 /// Parses a principal: `alice` is `User:alice`, and `Group:billing` stays as it is.
 pub fn principal(text: &str) -> Result<String, String> {
-    if text.starts_with(GROUP_PREFIX) {
-        return Ok(text.to_owned());
+    if let Some((start, name)) = text.split_at_checked(GROUP_PREFIX.len())
+        && start.eq_ignore_ascii_case(GROUP_PREFIX)
+    {
+        return Ok(format!("{GROUP_PREFIX}{name}"));
     }
     let name = text.strip_prefix("User:").unwrap_or(text);
     match name.is_empty() {
@@ -77,6 +79,7 @@ mod tests {
         ] {
             assert_eq!(principal(text).as_deref(), Ok(meant));
         }
+        assert_eq!(principal("group:a").as_deref(), Ok("Group:a"));
         assert!(principal("User:").is_err());
         assert_eq!(operation("describe-configs"), Ok(AclOperation::DescribeConfigs));
         assert!(operation("reed").unwrap_err().contains("Read, Write"));

@@ -113,6 +113,7 @@ const REPLACEMENTS: &[(&str, Replacement)] = &[
     ("sasl.login.*", CLIENTS),
     ("sasl.server.max.receive.size", AUTOMATIC),
     ("sasl.oauthbearer.jwks.endpoint.retry.*", AUTOMATIC),
+    ("sasl.oauthbearer.groups.claim.name", Nothing("set it with `vltava configs alter --cluster`")),
     ("sasl.oauthbearer.jwt.validator.class", NO_CLASSES),
     ("sasl.oauthbearer.jwt.retriever.class", NO_CLASSES),
     ("sasl.oauthbearer.token.endpoint.url", CLIENTS),

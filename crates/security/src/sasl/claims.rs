@@ -14,17 +14,12 @@ const GROUPS_BYTES_MAX: usize = 44 << 10;
 pub struct Claims {
     /// As JSON, which takes less memory than its values.
     document: Box<[u8]>,
-    prefix: Box<str>,
-    scope_claim: Box<str>,
+    rules: Box<TokenRules>,
 }
 
 impl Claims {
     pub fn new(document: Vec<u8>, rules: &TokenRules) -> Self {
-        Self {
-            document: document.into(),
-            prefix: rules.prefix.as_str().into(),
-            scope_claim: rules.scope_claim.as_str().into(),
-        }
+        Self { document: document.into(), rules: Box::new(rules.clone()) }
     }
 
     /// `None` unless the claim has a name or a list of names. A partial list could lack a group that is denied.
@@ -32,18 +27,25 @@ impl Claims {
         let claims = serde_json::from_slice(&self.document).ok()?;
         let names: Vec<&str> = match find_claim(&claims, claim)? {
             Value::Array(names) => names.iter().map(Value::as_str).collect::<Option<_>>()?,
-            Value::String(scopes) if *claim == *self.scope_claim => scopes.split_whitespace().collect(),
+            Value::String(scopes) if ["scope", "scp", &self.rules.scope_claim].contains(&claim) => {
+                scopes.split_whitespace().collect()
+            }
             name => vec![name.as_str()?],
         };
-        let bytes =
-            serde_json::to_vec(&names).ok()?.len() + names.len() * (GROUP_PREFIX.len() + self.prefix.len());
-        let groups = names.iter().map(|name| Principal::group(&format!("{}{name}", self.prefix)));
+        let bytes = serde_json::to_vec(&names).ok()?.len()
+            + names.len() * (GROUP_PREFIX.len() + self.rules.prefix.len());
+        let groups = names
+            .iter()
+            .filter(|name| !self.rules.is_foreign(name))
+            .map(|name| Principal::group(&format!("{}{name}", self.rules.prefix)));
         (bytes <= GROUPS_BYTES_MAX).then(|| groups.collect())
     }
 }
 
-/// Dots separate nested claims, but can also be part of a name, as in `kubernetes.io.namespace`.
+/// Dots separate nested claims, but can also be part of a name, as in `kubernetes.io.namespace`. Like a
+/// JSONPath, the path may begin with `$.`.
 pub(super) fn find_claim<'a>(claims: &'a Map<String, Value>, path: &str) -> Option<&'a Value> {
+    let path = path.strip_prefix("$.").unwrap_or(path);
     claims.get(path).or_else(|| {
         path.rmatch_indices('.')
             .find_map(|(dot, _)| find_claim(claims.get(&path[..dot])?.as_object()?, &path[dot + 1..]))
@@ -70,7 +72,7 @@ mod tests {
             ("realm.roles", Some("[Group:x:a, Group:x:b c]")),
             ("kubernetes.io.namespace", Some("[Group:x:d e]")),
             ("scope", Some("[Group:x:f, Group:x:g]")),
-            ("none", Some("[]")),
+            ("$.none", Some("[]")),
             ("absent", None),
             ("realm", None),
             ("mixed", None),
@@ -82,5 +84,12 @@ mod tests {
                 "{claim}"
             );
         }
+    }
+
+    #[test]
+    fn the_general_issuer_cannot_name_the_groups_of_another() {
+        let rules = TokenRules { foreign_prefixes: vec!["x:".into()], ..TokenRules::default() };
+        let claims = Claims::new(json!({ "scp": "x:a b" }).to_string().into(), &rules);
+        assert_eq!(claims.groups("scp"), Some(vec![Principal::group("b")]));
     }
 }

@@ -121,15 +121,17 @@ impl LoginFailure {
 
     /// Whether a token could not be verified for lack of a key: the issuer's keys may have changed.
     pub fn lacks_key(&self) -> bool {
-        matches!(self, Self::NoTokens | Self::Token(TokenError::UnknownKey { .. }))
+        matches!(self, Self::NoTokens | Self::Token(TokenError::UnknownKey { .. } | TokenError::Signature))
     }
 }
 
 impl ExchangeStep {
-    /// Whether a token is about to be refused for lack of a key. With newer keys, a new exchange may accept
-    /// the same message.
-    pub fn lacks_key(&self) -> bool {
-        matches!(self, Self::Continue { exchange: Exchange(ExchangeState::BearerRefused(refusal)), .. } if refusal.lacks_key())
+    /// Why a token is about to be refused. With newer keys, a new exchange may accept the same message.
+    pub fn token_refusal(&self) -> Option<&LoginFailure> {
+        match self {
+            Self::Continue { exchange: Exchange(ExchangeState::BearerRefused(refusal)), .. } => Some(refusal),
+            _ => None,
+        }
     }
 }
 

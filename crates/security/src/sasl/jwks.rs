@@ -30,7 +30,7 @@ pub struct Jwks {
 pub enum JwksError {
     #[error("a key set of {0} bytes, where {most} are allowed", most = MAX_DOCUMENT)]
     TooLong(usize),
-    #[error("not a JSON Web Key Set: {0}")]
+    #[error("not a JSON Web Key Set: {0}; for an issuer's URL, append /.well-known/openid-configuration")]
     Malformed(#[from] serde_json::Error),
     #[error("a key set of {0} keys, where {most} are allowed", most = MAX_KEYS)]
     TooMany(usize),

@@ -40,6 +40,8 @@ pub struct TokenRules {
     pub clock_skew: Duration,
     /// `sasl.oauthbearer.principal.prefix`: precedes the names of this issuer's users and groups.
     pub prefix: String,
+    /// The prefixes of the other issuers, with which no name of this one may begin.
+    pub foreign_prefixes: Vec<String>,
 }
 
 impl Default for TokenRules {
@@ -51,6 +53,7 @@ impl Default for TokenRules {
             scope_claim: "scope".into(),
             clock_skew: Duration::from_secs(30),
             prefix: String::new(),
+            foreign_prefixes: Vec::new(),
         }
     }
 }
@@ -126,6 +129,10 @@ impl TokenVerifier {
 }
 
 impl TokenRules {
+    pub(super) fn is_foreign(&self, name: &str) -> bool {
+        self.prefix.is_empty() && self.foreign_prefixes.iter().any(|prefix| name.starts_with(prefix))
+    }
+
     fn accept(&self, document: Vec<u8>, now: SystemTime) -> Result<Token, TokenError> {
         let claims: &Map<String, Value> = &json(&document)?;
         let expires = self.check_times(claims, now)?;
@@ -143,7 +150,7 @@ impl TokenRules {
         }
 
         let subject = find_claim(claims, &self.subject_claim).and_then(Value::as_str).unwrap_or_default();
-        if subject.trim().is_empty() || subject.len() > MAX_NAME {
+        if subject.trim().is_empty() || subject.len() > MAX_NAME || self.is_foreign(subject) {
             return Err(TokenError::Subject(self.subject_claim.clone()));
         }
         Ok(Token {

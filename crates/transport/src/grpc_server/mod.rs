@@ -49,7 +49,7 @@ pub use windows::WindowBudget;
 const STREAMS_MAX: u32 = 10_000;
 
 /// The largest size of a request's headers, in bytes. It leaves room for a token that lists hundreds of groups.
-const HEADER_BYTES_MAX: u32 = 64 << 10;
+pub const HEADER_BYTES_MAX: u32 = 64 << 10;
 
 /// A response produces no further message while this many of its bytes are unsent.
 const SEND_BUFFER_BYTES: usize = 400 << 10;

@@ -61,6 +61,8 @@ impl ConfigBuilder {
     fn token_rules(&self, listener: &ListenerName) -> TokenRules {
         let name = |name| self.name_for(listener, name);
         let audiences = self.list(name("sasl.oauthbearer.expected.audience"));
+        let prefixes =
+            self.values.keys().filter(|name| name.ends_with(PREFIX)).filter_map(|name| self.text(name));
         TokenRules {
             audiences: audiences.into_iter().filter(|audience| !audience.is_empty()).collect(),
             issuer: self.text(name(ISSUER)).filter(|issuer| !issuer.is_empty()),
@@ -68,6 +70,7 @@ impl ConfigBuilder {
             scope_claim: self.text(name("sasl.oauthbearer.scope.claim.name")).unwrap_or_default(),
             clock_skew: Duration::from_secs(self.unsigned(name("sasl.oauthbearer.clock.skew.seconds"))),
             prefix: self.text(name(PREFIX)).unwrap_or_default(),
+            foreign_prefixes: prefixes.filter(|prefix| !prefix.is_empty()).collect(),
         }
     }
 
