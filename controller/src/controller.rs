@@ -34,7 +34,8 @@ use crate::raft::elections::{self, LeaderLink};
 use crate::raft::leadership::{self, LeaderContact, LeaderState, Leadership};
 use crate::raft::local_node::LocalNode;
 use crate::raft::membership::Members;
-use crate::raft::network::Network;
+use crate::raft::network::{Network, SNAPSHOT_CHUNK_BYTES};
+use crate::raft::log_repair::SnapshotSources;
 use crate::raft::peers::Peers;
 use crate::raft::{Raft, discovery, formation, heartbeats, observer};
 use crate::services::access::AccessService;
@@ -46,9 +47,6 @@ use crate::session::Sessions;
 use crate::timing::Timing;
 use crate::writer::Writer;
 use crate::{maintenance, snapshots};
-
-/// Bytes of a snapshot in one message to a follower.
-const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
 
 /// Boxed to save compile time: what an `async fn` calls is compiled again in each program that awaits it, and
 /// here that is all of Raft.
@@ -101,8 +99,14 @@ impl Controller {
         let config = config(&settings)?;
         let directory_options =
             metadata_directory::DirectoryOptions { storage, directory, engine: log_engine, node: node_id };
+        let others = voters.iter().filter(|voter| voter.node != node_id);
+        let sources = SnapshotSources {
+            addresses: others.map(|voter| voter.address.clone()).collect(),
+            dialer: dialer.clone(),
+            election_timeout: settings.election_timeout,
+        };
         let MetadataDirectory { opened, identity, published, feed } =
-            metadata_directory::open(directory_options, settings.feed_bytes).await?;
+            metadata_directory::open_or_repair(directory_options, settings.feed_bytes, &sources).await?;
         let local = Arc::new(LocalNode {
             voter: VoterId::new(node_id.get(), identity.directory.get()),
             incarnation: IncarnationId::new(rand::rng().random()),

@@ -9,12 +9,14 @@ use openraft::storage::RaftLogStorage;
 use rand::RngExt;
 use vltava_model::locking::MutexExt;
 use vltava_model::{DirectoryId, NodeId};
-use vltava_raft_store::{LogEngine, OpenError, OpenedStore, StoreOptions};
+use vltava_raft_store::{LogEngine, OpenError, OpenedStore, SledRepair, StoreOptions};
+use vltava_proto::v1::FetchSnapshotRequest;
 use vltava_storage::Storage;
 
 use crate::feed::Feed;
 use crate::identity::{self, Identity, IdentityError};
 use crate::options::FatalHook;
+use crate::raft::log_repair::{LeaderSnapshot, SnapshotSources};
 use crate::state_machine::{MetadataStateMachine, PublishedMetadata};
 
 /// Why a controller does not start. A failed start leaves nothing behind that hinders the next one.
@@ -22,6 +24,8 @@ use crate::state_machine::{MetadataStateMachine, PublishedMetadata};
 pub enum StartError {
     #[error(transparent)]
     Store(#[from] OpenError),
+    #[error("no active controller could repair the Raft log ({refusals}). The next start retries. Otherwise, {damage}")]
+    RepairFailed { damage: Box<OpenError>, refusals: String },
     /// The metadata directory belongs to another node, or its identity is unreadable.
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -57,6 +61,7 @@ pub(crate) struct MetadataDirectory {
     pub feed: Arc<Feed>,
 }
 
+#[derive(Clone)]
 pub(crate) struct DirectoryOptions {
     pub storage: Arc<dyn Storage>,
     pub directory: PathBuf,
@@ -64,8 +69,43 @@ pub(crate) struct DirectoryOptions {
     pub node: NodeId,
 }
 
+/// Like [`open`], but first replaces a sled store that is behind its witness with the active controller's snapshot.
+pub(crate) async fn open_or_repair(
+    options: DirectoryOptions,
+    feed_bytes: usize,
+    sources: &SnapshotSources,
+) -> Result<MetadataDirectory, StartError> {
+    let damage = match open(options.clone(), feed_bytes).await {
+        Err(StartError::Store(damage)) if !sources.addresses.is_empty() => damage,
+        result => return result,
+    };
+    let OpenError::Damaged { what, is_repairable: true, .. } = &damage else { return Err(damage.into()) };
+    let DirectoryOptions { storage, directory, node, .. } = options.clone();
+    let beginning = vltava_threads::offload(move || {
+        // sled has no log id.
+        let repair = SledRepair::begin(StoreOptions::new(storage.clone(), &directory, 0))?;
+        Ok::<_, StartError>((repair, Identity::read(storage, &directory, node)?))
+    });
+    let (repair, Some(identity)) = vltava_threads::joined(beginning).await? else { return Err(damage.into()) };
+    tracing::warn!(what, "the sled store is behind its witness: waiting for a snapshot from the active controller");
+    let last = repair.last_acknowledged();
+    let request = FetchSnapshotRequest {
+        node_id: node.get(),
+        directory_id: identity.directory.to_wire(),
+        last_term: last.map_or(0, |last| last.term),
+        last_index: last.map_or(0, |last| last.index),
+    };
+    let fetched = sources.fetch(&request).await;
+    let LeaderSnapshot { snapshot, vote } =
+        fetched.map_err(|refusals| StartError::RepairFailed { damage: Box::new(damage), refusals })?;
+    let machine = MetadataStateMachine::new(PublishedMetadata::default(), Arc::new(Feed::new(feed_bytes)));
+    vltava_threads::joined(vltava_threads::offload(move || repair.finish(&snapshot, vote, machine))).await?;
+    tracing::info!("the sled store was repaired from the active controller's snapshot");
+    open(options, feed_bytes).await
+}
+
 /// Opens the Raft store, and reads or creates the directory's identity.
-pub(crate) async fn open(
+async fn open(
     directory_options: DirectoryOptions,
     feed_bytes: usize,
 ) -> Result<MetadataDirectory, StartError> {

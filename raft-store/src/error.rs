@@ -49,7 +49,7 @@ pub enum OpenError {
         what: String,
     },
     /// Acknowledged data is missing or corrupt. Starting without it would break Raft's guarantees to the
-    /// other voters, so this voter must be replaced.
+    /// other voters, so this voter must be repaired or replaced.
     #[error(
         "the Raft log in {dir} is corrupted: {what}. This controller must not vote again under its old \
          identity. With a quorum of other controllers alive: run `vltava quorum remove` for this node on \
@@ -57,7 +57,12 @@ pub enum OpenError {
          {dir} from a backup.",
         dir = directory.display()
     )]
-    Damaged { directory: PathBuf, what: String },
+    Damaged {
+        directory: PathBuf,
+        what: String,
+        /// Whether a witness still has the vote and the end of the log, which [`crate::SledRepair`] needs.
+        is_repairable: bool,
+    },
 }
 
 impl OpenError {
@@ -66,6 +71,11 @@ impl OpenError {
     }
 
     pub(crate) fn damaged(directory: &Path, what: impl Into<String>) -> Self {
-        Self::Damaged { directory: directory.to_owned(), what: what.into() }
+        Self::Damaged { directory: directory.to_owned(), what: what.into(), is_repairable: false }
+    }
+
+    /// For sled's own files. The caller has read the witness.
+    pub(crate) fn repairable(directory: &Path, what: impl Into<String>) -> Self {
+        Self::Damaged { directory: directory.to_owned(), what: what.into(), is_repairable: true }
     }
 }

@@ -70,7 +70,7 @@ pub use memory_log::MemoryLog;
 pub use meta_log::{LogBounds, LogEntry, LogError, MAX_ENTRY_BYTES, MetaLog};
 pub use open::{OpenedStore, StoreOptions, open, open_with_log};
 pub use set_aside::{FORMER_STATE, finish_setting_aside, set_aside};
-pub use sled_log::SledLog;
+pub use sled_log::{SledLog, SledRepair};
 pub use snapshot_store::{SnapshotFile, SnapshotStore, StoredSnapshot};
 pub use state_machine::{
     ApplyError, EncodeSnapshot, MachineStore, RestoreError, SnapshotBuilder, StateMachine,

@@ -12,13 +12,13 @@
 //!
 //! One weakness stays: a change that crosses from one of sled's segments into the next relies on sled's own
 //! write order, which `sync_file_range` does not force on a device with a volatile cache. A power cut in that
-//! moment can make sled forget everything. The witness detects it, so it is a refused start and never a
-//! silent loss.
+//! moment can make sled forget everything. The witness detects it, so it is never a silent loss, and
+//! `repair.rs` replaces the store with a peer's snapshot.
 
 mod copy;
 mod layout;
 mod open;
-
+mod repair;
 mod witness;
 
 use std::fs::{self, File};
@@ -33,6 +33,7 @@ use crate::types::{Position, VoteRecord};
 pub(crate) use copy::{LogCopy, lock_shared};
 use layout::{EntryScan, Op, STATE_KEY, sled_error};
 pub(crate) use open::SLED as DIRECTORY;
+pub use repair::SledRepair;
 pub(crate) use witness::FILE as WITNESS;
 use witness::{Slot, WitnessWriter};
 

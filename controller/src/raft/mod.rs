@@ -8,6 +8,7 @@ pub(crate) mod formation;
 pub(crate) mod heartbeats;
 pub(crate) mod leadership;
 pub(crate) mod local_node;
+pub(crate) mod log_repair;
 pub(crate) mod membership;
 pub(crate) mod network;
 pub(crate) mod observer;

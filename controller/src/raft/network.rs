@@ -31,6 +31,8 @@ use super::wire::{self, ChunkResponse, WireError};
 
 /// The largest message between controllers, in bytes: above the largest entry with room for its header.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
+/// Bytes of a snapshot in one message to a follower.
+pub(crate) const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
 
 /// The interval and the timeout of keepalive pings.
 pub(crate) const KEEPALIVE: Duration = Duration::from_secs(5);

@@ -13,7 +13,7 @@ use vltava_model::locking::MutexExt;
 use vltava_model::{ClusterId, DirectoryId, ErrorCode, IncarnationId};
 use vltava_proto::status;
 use vltava_proto::v1::raft_server::Raft as RaftService;
-use vltava_proto::v1::{RaftRequest, RaftResponse};
+use vltava_proto::v1::{FetchSnapshotRequest, RaftRequest, RaftResponse};
 use vltava_raft_store::{RaftVote, VoterId};
 
 use super::authorisation::{Operation, admit};
@@ -23,7 +23,7 @@ use crate::raft::Raft;
 use crate::raft::leadership::LeaderContact;
 use crate::raft::local_node::LocalNode;
 use crate::raft::peers::Peers;
-use crate::raft::reverts;
+use crate::raft::{log_repair, reverts};
 use crate::raft::wire::{self, ChunkResponse, WireError};
 
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -164,6 +164,17 @@ impl Server {
 
 #[tonic::async_trait]
 impl RaftService for Server {
+    type FetchSnapshotStream = tokio_stream::Iter<std::vec::IntoIter<Result<RaftResponse, Status>>>;
+
+    async fn fetch_snapshot(
+        &self,
+        request: Request<FetchSnapshotRequest>,
+    ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
+        admit(&request, Operation::ClusterAction)?;
+        let chunks = log_repair::snapshot_chunks(&self.raft, &self.local, request.get_ref()).await?;
+        Ok(Response::new(tokio_stream::iter(chunks)))
+    }
+
     async fn append_entries(&self, request: Request<RaftRequest>) -> RaftResult {
         admit(&request, Operation::ClusterAction)?;
         let request = request.into_inner();

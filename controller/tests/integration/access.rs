@@ -32,7 +32,7 @@ use crate::harness::{Cluster, channel, settings, until};
 
 /// The permission that each method on the CONTROLLER listener needs. No other method may be served.
 const METHODS: &[(&str, Operation, &[&str])] = &[
-    ("Raft", Operation::ClusterAction, &["AppendEntries", "Vote", "InstallSnapshot"]),
+    ("Raft", Operation::ClusterAction, &["AppendEntries", "Vote", "InstallSnapshot", "FetchSnapshot"]),
     (
         "Controller",
         Operation::ClusterAction,

@@ -35,11 +35,12 @@ pub(super) fn open(directory: &Path, cache_bytes: u64) -> Result<SledLog, OpenEr
     files::create_directory(directory).map_err(OpenError::io("create", directory))?;
     let lock = lock(directory)?;
     prepare(directory)?;
-    on_expendable_thread(directory, move |directory| open_and_verify(directory, cache_bytes, lock))
+    let witnessed = read_witness(directory)?;
+    on_expendable_thread(directory, move |directory| open_and_verify(directory, cache_bytes, &witnessed, lock))
 }
 
 /// Locks the directory for this process.
-fn lock(directory: &Path) -> Result<File, OpenError> {
+pub(super) fn lock(directory: &Path) -> Result<File, OpenError> {
     let path = directory.join(LOCK);
     let file = OpenOptions::new().create(true).truncate(false).write(true).open(&path);
     let file = file.map_err(OpenError::io("open", &path))?;
@@ -127,21 +128,24 @@ fn hint_on_panic(directory: &Path) {
     });
 }
 
-fn open_and_verify(directory: &Path, cache_bytes: u64, lock: File) -> Result<SledLog, OpenError> {
+fn open_and_verify(directory: &Path, cache_bytes: u64, witnessed: &WitnessEntry, lock: File) -> Result<SledLog, OpenError> {
     let db = open_sled(directory, cache_bytes)?;
     let sled = directory.join(SLED);
     let db_path = sled.join("db");
     let db_file = File::open(&db_path).map_err(OpenError::io("open", &db_path))?;
     let log_error = |error: LogError| match error {
         LogError::Io { action, source } => OpenError::Io { action, path: sled.clone(), source },
-        other => OpenError::damaged(directory, other.to_string()),
+        other => OpenError::repairable(directory, other.to_string()),
     };
     check_blobs(&sled.join("blobs")).map_err(log_error)?;
-    let witnessed = read_witness(directory)?;
     let found = read_state(&db).map_err(log_error)?;
-    let record = reconcile(&db, found, &witnessed)
+    let record = reconcile(&db, found, witnessed)
         .map_err(log_error)?
-        .map_err(|what| OpenError::damaged(directory, what))?;
+        .map_err(|what| match found.change < witnessed.record.change {
+            true => OpenError::repairable(directory, what),
+            // The witness is outdated, so it may lack a vote.
+            false => OpenError::damaged(directory, what),
+        })?;
     check_entries(&db, &record).map_err(log_error)?;
     // The recovered data may still be in the page cache only.
     sync(&db, &db_file).map_err(log_error)?;
@@ -182,14 +186,14 @@ pub(super) fn open_sled(directory: &Path, cache_bytes: u64) -> Result<sled::Db, 
             Err(e) => {
                 return Err(match sled_error("open sled", e) {
                     LogError::Io { action, source } => OpenError::Io { action, path, source },
-                    other => OpenError::damaged(directory, other.to_string()),
+                    other => OpenError::repairable(directory, other.to_string()),
                 });
             }
         }
     }
 }
 
-fn read_witness(directory: &Path) -> Result<WitnessEntry, OpenError> {
+pub(super) fn read_witness(directory: &Path) -> Result<WitnessEntry, OpenError> {
     let path = directory.join(witness::FILE);
     let slots = witness::read(directory).map_err(|source| match source.kind() {
         std::io::ErrorKind::InvalidData => OpenError::damaged(directory, source.to_string()),

@@ -113,6 +113,9 @@ pub struct Args {
     /// Register and delete schemas during the faults, and check their versions and ids
     #[arg(long, conflicts_with = "secured")]
     pub registry: bool,
+    /// Keep the metadata log in sled, and let sled stores fall behind their witnesses
+    #[arg(long)]
+    pub sled: bool,
     /// Spread the nodes over three zones, add zone faults, and let consumers read from followers
     #[arg(long)]
     pub zones: bool,
@@ -183,6 +186,9 @@ impl Args {
         if self.no_operator {
             also.extend(HEALING_FAULTS.map(str::to_owned));
         }
+        if self.sled {
+            also.push("sled-loss".to_owned());
+        }
         if self.zones {
             also.extend(ZONE_FAULTS.map(str::to_owned));
         }
@@ -226,6 +232,9 @@ impl Args {
             needed.extend(["self.healing.broker.delay.ms=8000", "self.healing.rebalance.enable=true"]);
             // Plain directories are as full as the machine's disk.
             needed.push("self.healing.disk.max.percent=99");
+        }
+        if self.sled {
+            needed.push("metadata.log.engine=sled");
         }
         if !self.clients.is_empty() {
             // Faults that pick a partition should mostly hit one that is in use.
@@ -284,6 +293,9 @@ impl Args {
         }
         if self.registry {
             line.push_str(" --registry");
+        }
+        if self.sled {
+            line.push_str(" --sled");
         }
         if self.backups {
             line.push_str(" --backups");

@@ -6,15 +6,24 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use vltava_tests::fixtures::kills::{PARTITIONS, SOME, TOPIC, Victim, round};
 use vltava_tests::fixtures::support::{
-    assert_replicas_agree, conclude, create, number, progress, rng, three, wait_in_sync,
+    SLED, assert_replicas_agree, conclude, create, number, progress, rng, three, wait_in_sync,
 };
 use vltava_tests::load::{Load, LoadOptions};
 
 #[test]
 fn nothing_acknowledged_is_lost_to_kill_9_in_a_loop() {
+    kill_in_a_loop("");
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_to_kill_9_in_a_loop_with_sled() {
+    kill_in_a_loop(SLED);
+}
+
+fn kill_in_a_loop(engine: &str) {
     let mut rng = rng("kill loop");
     // Small files, so that journals are recycled and segments rolled while nodes die.
-    let mut cluster = three("leader.imbalance.check.interval.seconds = 2\nlog.journal.file.bytes = \"1MiB\"");
+    let mut cluster = three(&format!("{engine}\nleader.imbalance.check.interval.seconds = 2\nlog.journal.file.bytes = \"1MiB\""));
     create(&cluster, TOPIC, PARTITIONS, 3, &["segment.bytes=262144"]);
     let size = [60, 300, 2_000].choose(&mut rng).copied().expect("there are sizes");
     let load = Load::start(&cluster.servers(), &LoadOptions { size, ..LoadOptions::new(TOPIC, PARTITIONS) });
@@ -36,11 +45,20 @@ fn nothing_acknowledged_is_lost_to_kill_9_in_a_loop() {
     assert_replicas_agree(&mut cluster, "kill loop", TOPIC, PARTITIONS);
 }
 
-/// Kills and starts nodes at random moments, also during startup and recovery, without waiting in between.
 #[test]
 fn nothing_acknowledged_is_lost_in_a_storm_of_kills() {
+    kill_in_a_storm("");
+}
+
+#[test]
+fn nothing_acknowledged_is_lost_in_a_storm_of_kills_with_sled() {
+    kill_in_a_storm(SLED);
+}
+
+/// Kills and starts nodes at random moments, also during startup and recovery, without waiting in between.
+fn kill_in_a_storm(engine: &str) {
     let mut rng = rng("storm");
-    let mut cluster = three("leader.imbalance.check.interval.seconds = 1\nlog.journal.file.bytes = \"1MiB\"");
+    let mut cluster = three(&format!("{engine}\nleader.imbalance.check.interval.seconds = 1\nlog.journal.file.bytes = \"1MiB\""));
     create(&cluster, TOPIC, PARTITIONS, 3, &["segment.bytes=131072"]);
     let options = LoadOptions { size: 500, producers: 3, ..LoadOptions::new(TOPIC, PARTITIONS) };
     let load = Load::start(&cluster.servers(), &options);

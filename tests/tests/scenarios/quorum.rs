@@ -1,5 +1,6 @@
 //! The controller quorum: voters that are lost, replaced, added and removed while records flow.
 
+mod sled;
 mod succession;
 
 use std::fs;

@@ -15,6 +15,7 @@ mod partition;
 mod pause;
 mod power;
 mod replace;
+mod sled_loss;
 mod slow_net;
 mod zone_loss;
 
@@ -190,6 +191,7 @@ pub const KINDS: &[FaultKind] = &[
     on_demand(kind("lose-broker", 25, (10, 20), || Box::new(replace::BrokerLoss))),
     on_demand(kind("empty-voter", 15, (10, 3_000), || Box::new(replace::ReplaceController::default()))),
     on_demand(kind("long-absence", 10, (6_000, 14_000), || Box::new(Kill::new(KillTarget::Leader)))),
+    on_demand(kind("sled-loss", 10, (10, 3_000), || Box::new(sled_loss::SledLoss::default()))),
     machine_kind("rollout", || Box::new(MachineFault::new(MachineFaultKind::Rollout))),
     machine_kind("missing-volume", || Box::new(MachineFault::new(MachineFaultKind::MissingVolume))),
     machine_kind("clone", || Box::new(MachineFault::new(MachineFaultKind::Clone))),
@@ -213,6 +215,8 @@ pub enum DataLoss {
     Machine { node: u32 },
     /// Files of a replica were lost or truncated.
     Files(DamagedReplica),
+    /// A controller's sled store is behind its witness.
+    SledStore { node: u32 },
     /// A controller's disk, and with it its vote, is lost.
     Controller {
         node: u32,
@@ -285,7 +289,7 @@ impl Testbed {
             | DataLoss::FlippedBit { .. }
             | DataLoss::Files(_)
             | DataLoss::Machine { .. } => role == Role::Broker,
-            DataLoss::Controller { .. } => role == Role::Controller,
+            DataLoss::Controller { .. } | DataLoss::SledStore { .. } => role == Role::Controller,
         })
     }
 
@@ -370,6 +374,9 @@ impl Testbed {
                 let is_in_sync =
                     partitions.as_ref().is_ok_and(|all| all.iter().all(PartitionView::is_fully_replicated));
                 !(is_in_sync && replica.is_repaired())
+            }
+            DataLoss::SledStore { node } => {
+                !self.cluster.is_active(*node) || self.cluster.check_ready(*node).is_err()
             }
             DataLoss::Controller { is_replaced, .. } => {
                 let is_caught_up = quorum.as_ref().is_ok_and(|quorum| {
