@@ -9,8 +9,8 @@ use openraft::storage::RaftLogStorage;
 use rand::RngExt;
 use vltava_model::locking::MutexExt;
 use vltava_model::{DirectoryId, NodeId};
-use vltava_raft_store::{LogEngine, OpenError, OpenedStore, SledRepair, StoreOptions};
 use vltava_proto::v1::FetchSnapshotRequest;
+use vltava_raft_store::{LogEngine, OpenError, OpenedStore, SledRepair, StoreOptions};
 use vltava_storage::Storage;
 
 use crate::feed::Feed;
@@ -24,7 +24,9 @@ use crate::state_machine::{MetadataStateMachine, PublishedMetadata};
 pub enum StartError {
     #[error(transparent)]
     Store(#[from] OpenError),
-    #[error("no active controller could repair the Raft log ({refusals}). The next start retries. Otherwise, {damage}")]
+    #[error(
+        "no active controller could repair the Raft log ({refusals}). The next start retries. Otherwise, {damage}"
+    )]
     RepairFailed { damage: Box<OpenError>, refusals: String },
     /// The metadata directory belongs to another node, or its identity is unreadable.
     #[error(transparent)]
@@ -86,8 +88,13 @@ pub(crate) async fn open_or_repair(
         let repair = SledRepair::begin(StoreOptions::new(storage.clone(), &directory, 0))?;
         Ok::<_, StartError>((repair, Identity::read(storage, &directory, node)?))
     });
-    let (repair, Some(identity)) = vltava_threads::joined(beginning).await? else { return Err(damage.into()) };
-    tracing::warn!(what, "the sled store is behind its witness: waiting for a snapshot from the active controller");
+    let (repair, Some(identity)) = vltava_threads::joined(beginning).await? else {
+        return Err(damage.into());
+    };
+    tracing::warn!(
+        what,
+        "the sled store is behind its witness: waiting for a snapshot from the active controller"
+    );
     let last = repair.last_acknowledged();
     let request = FetchSnapshotRequest {
         node_id: node.get(),

@@ -138,7 +138,10 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("crates/features", &["kafka", "threads"]),
     ("tests/cluster", &[]),
     ("tests/history", &["model"]),
-    ("tests/load", &["history", "client", "kafka", "security", "transport", "proto", "model"]),
+    (
+        "tests/load",
+        &["history", "client", "kafka", "kerberos", "telemetry", "security", "transport", "proto", "model"],
+    ),
     (
         "tests/fuzz",
         &[

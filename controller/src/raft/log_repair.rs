@@ -56,9 +56,14 @@ impl SnapshotSources {
         }
     }
 
-    async fn fetch_from(&self, address: &str, request: FetchSnapshotRequest) -> Result<LeaderSnapshot, Status> {
+    async fn fetch_from(
+        &self,
+        address: &str,
+        request: FetchSnapshotRequest,
+    ) -> Result<LeaderSnapshot, Status> {
         let mut client = RaftClient::new(network::channel(&self.dialer, address).map_err(unavailable)?);
-        let response = timeout(RESPONSE_TIMEOUT, client.fetch_snapshot(request)).await.map_err(unavailable)??;
+        let response =
+            timeout(RESPONSE_TIMEOUT, client.fetch_snapshot(request)).await.map_err(unavailable)??;
         let mut chunks = response.into_inner();
         let mut data = Vec::new();
         while let Some(chunk) = timeout(RESPONSE_TIMEOUT, chunks.message()).await.map_err(unavailable)?? {
@@ -81,8 +86,8 @@ pub(crate) async fn snapshot_chunks(
     request: &FetchSnapshotRequest,
 ) -> Result<Vec<Result<RaftResponse, Status>>, Status> {
     let invalid = |why: &str| status::status(ErrorCode::InvalidRequest, why);
-    let directory =
-        DirectoryId::from_slice(&request.directory_id).ok_or_else(|| invalid("a directory id must be 16 bytes"))?;
+    let directory = DirectoryId::from_slice(&request.directory_id)
+        .ok_or_else(|| invalid("a directory id must be 16 bytes"))?;
     let caller = VoterId::new(request.node_id, directory.get());
     // A leader that has lost its quorum still calls itself the leader.
     let has_quorum = raft.ensure_linearizable().await.is_ok();
@@ -98,11 +103,14 @@ pub(crate) async fn snapshot_chunks(
     if Some(request.last_index) < reverts::stored_index(&local.published.image(), caller) {
         return Err(invalid("the caller's witness was reverted to an older state"));
     }
-    if metrics.snapshot.map(Position::from) < Some(Position { term: request.last_term, index: request.last_index }) {
+    if metrics.snapshot.map(Position::from)
+        < Some(Position { term: request.last_term, index: request.last_index })
+    {
         raft.trigger().snapshot().await.map_err(unavailable)?;
         return Err(unavailable("it has no snapshot that reaches the caller's last entry yet"));
     }
-    let snapshot = raft.get_snapshot().await.map_err(unavailable)?.ok_or_else(|| unavailable("it has no snapshot"))?;
+    let snapshot =
+        raft.get_snapshot().await.map_err(unavailable)?.ok_or_else(|| unavailable("it has no snapshot"))?;
     let data = snapshot.snapshot.get_ref();
     let mut offset = 0;
     // An empty chunk ends the snapshot.

@@ -23,8 +23,8 @@ use crate::raft::Raft;
 use crate::raft::leadership::LeaderContact;
 use crate::raft::local_node::LocalNode;
 use crate::raft::peers::Peers;
-use crate::raft::{log_repair, reverts};
 use crate::raft::wire::{self, ChunkResponse, WireError};
+use crate::raft::{log_repair, reverts};
 
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -36,7 +36,9 @@ pub(super) fn open(directory: &Path, cache_bytes: u64) -> Result<SledLog, OpenEr
     let lock = lock(directory)?;
     prepare(directory)?;
     let witnessed = read_witness(directory)?;
-    on_expendable_thread(directory, move |directory| open_and_verify(directory, cache_bytes, &witnessed, lock))
+    on_expendable_thread(directory, move |directory| {
+        open_and_verify(directory, cache_bytes, &witnessed, lock)
+    })
 }
 
 /// Locks the directory for this process.
@@ -128,7 +130,12 @@ fn hint_on_panic(directory: &Path) {
     });
 }
 
-fn open_and_verify(directory: &Path, cache_bytes: u64, witnessed: &WitnessEntry, lock: File) -> Result<SledLog, OpenError> {
+fn open_and_verify(
+    directory: &Path,
+    cache_bytes: u64,
+    witnessed: &WitnessEntry,
+    lock: File,
+) -> Result<SledLog, OpenError> {
     let db = open_sled(directory, cache_bytes)?;
     let sled = directory.join(SLED);
     let db_path = sled.join("db");
@@ -139,13 +146,13 @@ fn open_and_verify(directory: &Path, cache_bytes: u64, witnessed: &WitnessEntry,
     };
     check_blobs(&sled.join("blobs")).map_err(log_error)?;
     let found = read_state(&db).map_err(log_error)?;
-    let record = reconcile(&db, found, witnessed)
-        .map_err(log_error)?
-        .map_err(|what| match found.change < witnessed.record.change {
+    let record = reconcile(&db, found, witnessed).map_err(log_error)?.map_err(|what| {
+        match found.change < witnessed.record.change {
             true => OpenError::repairable(directory, what),
             // The witness is outdated, so it may lack a vote.
             false => OpenError::damaged(directory, what),
-        })?;
+        }
+    })?;
     check_entries(&db, &record).map_err(log_error)?;
     // The recovered data may still be in the page cache only.
     sync(&db, &db_file).map_err(log_error)?;

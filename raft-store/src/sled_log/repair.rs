@@ -77,7 +77,8 @@ impl SledRepair {
         let path = self.options.directory.join(SLED);
         fs::remove_dir_all(&path)?;
         files::create_directory(&path)?;
-        let db = open::open_sled(&self.options.directory, self.options.cache_bytes).map_err(io::Error::other)?;
+        let db =
+            open::open_sled(&self.options.directory, self.options.cache_bytes).map_err(io::Error::other)?;
         db.apply_batch(batch(&[], record))?;
         sync(&db, &File::open(path.join("db"))?).map_err(io::Error::other)?;
         files::sync_directory(&path)

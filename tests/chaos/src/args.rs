@@ -10,9 +10,13 @@ use clap::{Parser, Subcommand, ValueEnum};
 use crate::clients::Library;
 use crate::cluster::Role;
 use crate::disk::DiskKind;
-use crate::faults::{CLIENT_PROXY_FAULT, EXTRA_FAULTS, HEALING_FAULTS, PROXY_FAULTS, ZONE_FAULTS};
+use crate::faults::{
+    CLIENT_PROXY_FAULT, EXTRA_FAULTS, HEALING_FAULTS, PROVIDER_FAULTS, PROXY_FAULTS, ZONE_FAULTS,
+};
+use crate::features::{self, Feature};
 use crate::plan::PlanOptions;
 use crate::routine::RoutineArgs;
+use crate::sign_on::SignOn;
 
 /// How nodes are connected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -41,6 +45,8 @@ Examples:
   cargo xtask chaos --no-operator                   the cluster has to repair itself
   cargo xtask chaos --backups                       with backups and restores
   cargo xtask chaos --registry                      with registrations and deletions of schemas
+  cargo xtask chaos --features                      with workers, searches, the console and more
+  cargo xtask chaos --secured --sign-on oauth       with tokens, and outages of their provider
   cargo xtask chaos --clients --combined --extra-faults --network proxy
   cargo xtask chaos --seed 7 --plan                 only print the plan of faults";
 
@@ -101,6 +107,9 @@ pub struct Args {
     /// With TLS, logins and access control lists on all listeners
     #[arg(long)]
     pub secured: bool,
+    /// Authenticate the load through a provider that has outages and rotates its keys
+    #[arg(long, value_enum, requires = "secured")]
+    pub sign_on: Option<SignOn>,
     /// With tiered storage: the permanent topics keep seconds of their records on the disks, and the rest in a directory
     #[arg(long)]
     pub tiers: bool,
@@ -113,6 +122,11 @@ pub struct Args {
     /// Register and delete schemas during the faults, and check their versions and ids
     #[arg(long, conflicts_with = "secured")]
     pub registry: bool,
+    /// Also use and check these features; all of them if none is named
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "FEATURE,..", num_args = 0..=1)]
+    #[arg(default_missing_value = "streams,quotas,client-metrics,workers,search,console")]
+    #[arg(conflicts_with_all = ["secured", "clients"])]
+    pub features: Vec<Feature>,
     /// Keep the metadata log in sled, and let sled stores fall behind their witnesses
     #[arg(long)]
     pub sled: bool,
@@ -186,6 +200,9 @@ impl Args {
         if self.no_operator {
             also.extend(HEALING_FAULTS.map(str::to_owned));
         }
+        if self.sign_on.is_some() {
+            also.extend(PROVIDER_FAULTS.map(str::to_owned));
+        }
         if self.sled {
             also.push("sled-loss".to_owned());
         }
@@ -233,6 +250,9 @@ impl Args {
             // Plain directories are as full as the machine's disk.
             needed.push("self.healing.disk.max.percent=99");
         }
+        if !self.features.is_empty() {
+            needed.extend(features::OVERRIDES);
+        }
         if self.sled {
             needed.push("metadata.log.engine=sled");
         }
@@ -279,6 +299,9 @@ impl Args {
         for library in &self.clients {
             let _ = write!(line, " --clients {}", library.name());
         }
+        for feature in self.features.iter().filter_map(ValueEnum::to_possible_value) {
+            let _ = write!(line, " --features {}", feature.get_name());
+        }
         if self.cloud_disk {
             line.push_str(" --cloud-disk");
         }
@@ -290,6 +313,9 @@ impl Args {
         }
         if self.secured {
             line.push_str(" --secured");
+        }
+        if let Some(sign_on) = self.sign_on.as_ref().and_then(ValueEnum::to_possible_value) {
+            let _ = write!(line, " --sign-on {}", sign_on.get_name());
         }
         if self.registry {
             line.push_str(" --registry");

@@ -14,6 +14,7 @@ use crate::Fallible;
 use crate::disk::{Disk, DiskKind};
 use crate::net::{Addresses, Net, NetworkBackend};
 use crate::security::{self, Security};
+use crate::sign_on::{Provider, SignOn};
 use crate::store::RemoteStore;
 use crate::zones::rack_of;
 
@@ -46,6 +47,7 @@ pub struct ClusterOptions {
     pub overrides: Vec<String>,
     /// Whether all listeners use TLS and authenticate clients.
     pub is_secured: bool,
+    pub sign_on: Option<SignOn>,
     pub has_tiers: bool,
     pub has_zones: bool,
     pub has_registry: bool,
@@ -55,6 +57,7 @@ pub struct ClusterOptions {
 
 pub struct Cluster {
     pub net: Net,
+    pub provider: Option<Box<dyn Provider>>,
     /// The library that shifts nodes' wall clocks, if it was built.
     clock_library: Option<PathBuf>,
     options: ClusterOptions,
@@ -96,7 +99,7 @@ num.network.threads = 2
 ";
 
 impl Cluster {
-    /// Creates disks and config files in `dir`, and starts nothing. Warns if it falls back to plain disks.
+    /// Creates disks and config files in `dir`, and starts no node. Warns if it falls back to plain disks.
     pub fn prepare(dir: &Path, options: &ClusterOptions, backend: Box<dyn NetworkBackend>) -> Fallible<Self> {
         let mut nodes = Vec::new();
         for (id, &role) in (1..).zip(&options.roles) {
@@ -109,6 +112,7 @@ impl Cluster {
         };
         let mut cluster = Self {
             net: Net::new(backend),
+            provider: None,
             clock_library: clock_library(),
             options: options.clone(),
             http_security: vltava_load::Security::default(),
@@ -124,6 +128,8 @@ impl Cluster {
             let hosts: BTreeSet<String> = cluster.nodes.iter().map(|node| cluster.host(node.id)).collect();
             security::create_certificates(&options.binary, dir, &hosts, cluster.clock_library.as_deref())?;
             cluster.http_security = security::tls(dir)?;
+            let own_host = cluster.net.backend().clients_host();
+            cluster.provider = options.sign_on.map(|it| it.start(dir, &own_host, &hosts)).transpose()?;
         }
         for node in &cluster.nodes {
             let mut config = cluster.config(node);
@@ -132,6 +138,9 @@ impl Cluster {
             }
             if options.is_secured {
                 config.insert_str(0, &security::config_lines(dir, &cluster.host(node.id))?);
+            }
+            if let Some(provider) = cluster.provider.as_ref().filter(|_| node.has_role(Role::Broker)) {
+                config.insert_str(0, &provider.config_lines(&cluster.host(node.id)));
             }
             fs::write(cluster.processes.config_file(node.id), config)?;
             cluster.shift_clock(node.id, 0)?;
@@ -188,10 +197,14 @@ impl Cluster {
 
     /// Creates the user for the load and returns its credentials. The cluster must be ready.
     pub fn create_client_user(&self) -> Fallible<Security> {
-        match self.is_secured() {
-            true => security::create_user(&self.options.binary, &self.dir, &self.servers().grpc),
-            false => Ok(Security::default()),
+        if !self.is_secured() {
+            return Ok(Security::default());
         }
+        let with_password = security::create_user(&self.options.binary, &self.dir, &self.servers().grpc)?;
+        Ok(match &self.provider {
+            Some(provider) => provider.valid_credentials(with_password),
+            None => with_password,
+        })
     }
 
     pub fn nodes(&self) -> &[Node] {

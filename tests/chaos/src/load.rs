@@ -5,6 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rand::rngs::StdRng;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 use vltava_history::Recorder;
@@ -44,7 +45,7 @@ const GROUPS: [Group; 2] = [
     Group { id: "audit", topic: "events", protocol: Protocol::Consumer },
 ];
 
-const KAFKA_BURSTS: BurstOptions = BurstOptions {
+pub const KAFKA_BURSTS: BurstOptions = BurstOptions {
     pause_max: Duration::from_millis(100),
     records_max: 40,
     delivery_timeout: Duration::from_secs(20),
@@ -57,6 +58,7 @@ const QUEUE_PARTITIONS: u32 = 2;
 const PUBSUB_BURSTS: BurstOptions =
     BurstOptions { pause_max: Duration::from_millis(500), records_max: 10, ..KAFKA_BURSTS };
 
+const CHECK_INTERVAL: Duration = Duration::from_millis(700);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// How long clients may take to end.
 const STOP_TIMEOUT: Duration = Duration::from_secs(90);
@@ -118,12 +120,12 @@ pub fn new_run(options: &LoadOptions, harness: Arc<RunLog>) -> Run {
 
 /// The running clients.
 pub struct Load {
-    run: Run,
-    tasks: JoinSet<()>,
+    pub run: Run,
+    pub tasks: JoinSet<()>,
     pub moves: Option<Moves>,
     pub pubsub: Option<PubSubWorkload>,
-    /// The names of the clients that use third-party libraries.
-    library_clients: Vec<String>,
+    /// The names of the clients whose progress is printed.
+    counted_clients: Vec<String>,
 }
 
 impl Load {
@@ -144,7 +146,7 @@ impl Load {
                 payments: create(payments).await?,
                 receipts: create(receipts).await?,
             };
-            let library_clients = clients::spawn(
+            let counted_clients = clients::spawn(
                 &run,
                 &options.drivers,
                 &options.servers.kafka,
@@ -156,7 +158,7 @@ impl Load {
             // The groups read only the newest records.
             tasks.spawn(grpc::sample(run.clone(), "sampler".to_owned(), 60, true));
             let moves = options.moved_within.map(|timeout| Moves::start(&run, &options, timeout, &mut tasks));
-            return Ok(Self { run, tasks, moves, pubsub: None, library_clients });
+            return Ok(Self { run, tasks, moves, pubsub: None, counted_clients });
         }
         let in_rack = |number: u32| run.in_rack(options.has_zones.then(|| rack_of(number)));
         for (index, (name, producers, segment_bytes)) in (0..).zip(TOPICS) {
@@ -230,12 +232,45 @@ impl Load {
             }
         }
         let moves = options.moved_within.map(|timeout| Moves::start(&run, &options, timeout, &mut tasks));
-        Ok(Self { run, tasks, moves, pubsub, library_clients: Vec::new() })
+        Ok(Self { run, tasks, moves, pubsub, counted_clients: Vec::new() })
+    }
+
+    /// From now on, the cluster counts as recovered only once the returned run has a new commit under this name.
+    pub fn expect_progress(&mut self, name: &str) -> Run {
+        self.run.expect_commits(name);
+        self.counted_clients.push(name.to_owned());
+        self.run.clone()
+    }
+
+    /// Repeats a blocking check until the load ends. It returns whether it was conclusive, which counts as progress. Its
+    /// first error is a violation.
+    pub fn repeat_check(
+        &mut self,
+        name: &str,
+        check: impl Fn(&mut StdRng) -> Fallible<bool> + Send + 'static,
+    ) {
+        let run = self.expect_progress(name);
+        let name = name.to_owned();
+        self.tasks.spawn_blocking(move || {
+            let mut random = run.random(&name);
+            let mut has_failed = false;
+            while !run.is_stopped() {
+                std::thread::sleep(CHECK_INTERVAL);
+                match check(&mut random) {
+                    Ok(true) => run.note_commit(&name),
+                    Err(error) if !has_failed => {
+                        has_failed = true;
+                        run.report(format!("{name}: {error}"));
+                    }
+                    Ok(false) | Err(_) => {}
+                }
+            }
+        });
     }
 
     /// Prints each idempotent producer's acknowledged records, and the commits of the other clients.
-    pub fn print_library_progress(&self) {
-        for names in self.library_clients.chunks(4) {
+    pub fn print_progress(&self) {
+        for names in self.counted_clients.chunks(4) {
             let counts: Vec<_> =
                 names.iter().map(|name| format!("{name} {}", self.run.commits(name))).collect();
             println!("completed: {}", counts.join(", "));

@@ -11,12 +11,14 @@
 //! | `disk` | disks that lose unsynced data, fail, fill up and slow down |
 //! | `cluster` | the nodes' processes |
 //! | `security` | TLS, and a user for the load |
-//! | `cluster_view` | queries for leaders, ISRs and the quorum |
+//! | `sign_on` | an OAuth provider or a KDC for that user, and checks of logins |
+//! | `cluster_view`, `cluster_cli` | queries for leaders, ISRs and the quorum; the command line |
 //! | `faults` | the kinds of faults, one in each file |
 //! | `plan`, `nemesis` | the schedule of faults, drawn from a seed, and its execution |
 //! | `unavailability`, `isr_watcher` | when faults made a partition unwritable; its ISR over time |
 //! | `load` | clients |
 //! | `clients` | client libraries as the load |
+//! | `features` | streams groups, quotas, client metrics, workers, search and the console as further load |
 //! | `routine` | an operator's routine work instead of faults, which no application may notice |
 //! | `backups` | backups during the faults, and their restores |
 //! | `registry` | registrations and deletions of schemas during the faults |
@@ -27,9 +29,11 @@ mod args;
 mod backups;
 mod clients;
 mod cluster;
+mod cluster_cli;
 mod cluster_view;
 mod disk;
 mod faults;
+mod features;
 mod final_checks;
 mod isr_watcher;
 mod load;
@@ -42,6 +46,7 @@ mod run_dir;
 mod run_log;
 mod sandbox;
 mod security;
+mod sign_on;
 mod store;
 mod summary;
 mod unavailability;
@@ -64,9 +69,10 @@ use vltava_load::workload::schedules::Schedules;
 use vltava_tests::cargo;
 
 use args::{Args, Mode, NetworkKind};
-use backups::{BackupLoad, ClusterCli};
+use backups::BackupLoad;
 use clients::Driver;
 use cluster::{Cluster, ClusterOptions, Servers};
+use cluster_cli::ClusterCli;
 use cluster_view::ClusterView;
 use faults::{KINDS, Testbed};
 use isr_watcher::IsrWatcher;
@@ -77,6 +83,7 @@ use plan::PlannedFault;
 use registry::RegistryLoad;
 use run_dir::RunDir;
 use run_log::RunLog;
+use sign_on::SignOn;
 use summary::Summary;
 
 /// An error ends the run: it is not a violation, but not a pass either.
@@ -146,6 +153,9 @@ fn start(args: &Args, seed: u64) -> Fallible<RunOutcome> {
     }
     let binary = binary(args.bin.as_deref())?;
     args.clients.iter().try_for_each(|library| clients::install(library.name()))?;
+    if args.sign_on == Some(SignOn::Kerberos) {
+        clients::install("kdc")?;
+    }
     if sandbox::is_allowed() {
         return Err(sandbox::enter(seed, &binary));
     }
@@ -200,6 +210,12 @@ fn run(args: &Args, seed: u64) -> Fallible<RunOutcome> {
     // Nodes resolve relative paths against their config files.
     let parent = std::path::absolute(args.dir.clone().unwrap_or_else(std::env::temp_dir))?;
     let mut run_dir = RunDir::create(&parent, seed)?;
+    if args.sign_on == Some(SignOn::Kerberos) {
+        for (name, value) in sign_on::kerberos_environment(run_dir.path()) {
+            // SAFETY: this process has no other thread yet.
+            unsafe { std::env::set_var(name, value) };
+        }
+    }
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let stop = Arc::new(AtomicBool::new(false));
     runtime.spawn(watch_for_interrupts(stop.clone()));
@@ -212,6 +228,7 @@ fn run(args: &Args, seed: u64) -> Fallible<RunOutcome> {
         retention: args.span() + FINAL_CHECKS_MAX,
         overrides: args.node_overrides(),
         is_secured: args.secured,
+        sign_on: args.sign_on,
         has_tiers: args.tiers,
         has_zones: args.zones,
         has_registry: args.registry,
@@ -225,7 +242,10 @@ fn run(args: &Args, seed: u64) -> Fallible<RunOutcome> {
         }
         let _ = write!(network, ", in three zones with uplink delays of {} ms", args.zone_delay_ms);
     }
-    let cluster = Cluster::prepare(run_dir.path(), &cluster_options, backend)?;
+    let cluster = {
+        let _entered = runtime.enter();
+        Cluster::prepare(run_dir.path(), &cluster_options, backend)?
+    };
     let has_lossy_disks = cluster.nodes().iter().all(|node| node.disk.is_lossy());
     let plan = plan::draw(&args.plan_options(seed, has_lossy_disks));
     let title = format!(
@@ -342,8 +362,19 @@ impl Run<'_> {
             schedules: self.schedules.clone(),
             seed: self.seed,
         };
-        let load = self.runtime.block_on(Load::start(options.clone(), self.run_log.clone()))?;
-        let backup_load = self.args.backups.then(|| self.start_backups(&options, history)).transpose()?;
+        let mut load = self.runtime.block_on(Load::start(options.clone(), self.run_log.clone()))?;
+        let cli = ClusterCli {
+            binary: self.args.bin.clone().ok_or("the binary was not found outside the sandbox")?,
+            dir,
+            servers: options.servers.grpc.clone(),
+            command_config: self.args.secured.then_some(Path::new(security::ADMINISTRATOR)),
+        };
+        if !self.args.features.is_empty() {
+            features::start(&self.args.features, &mut load, &testbed.cluster, &cli, self.runtime)?;
+        }
+        self.runtime
+            .block_on(async { sign_on::start_probes(&mut load, &testbed.cluster, &options.security) });
+        let backup_load = self.args.backups.then(|| self.start_backups(&options, cli)).transpose()?;
         let registry_load =
             self.args.registry.then(|| RegistryLoad::start(testbed.cluster.registries(), self.seed));
         self.run_log.log("the load has started");
@@ -363,7 +394,7 @@ impl Run<'_> {
                 records => println!("read from followers by the Kafka protocol: {records}"),
             }
         }
-        load.print_library_progress();
+        load.print_progress();
         if let Some(load) = registry_load {
             println!("{}", load.finish(&self.run_log));
         }
@@ -376,13 +407,7 @@ impl Run<'_> {
         self.report_results(&verdict, &stats, testbed, &comparison, recovered_after, history)
     }
 
-    fn start_backups(&self, options: &LoadOptions, history: &Path) -> Fallible<BackupLoad> {
-        let cli = ClusterCli {
-            binary: self.args.bin.clone().ok_or("the binary was not found outside the sandbox")?,
-            dir: history.with_file_name(""),
-            servers: options.servers.grpc.clone(),
-            command_config: self.args.secured.then_some(Path::new(security::ADMINISTRATOR)),
-        };
+    fn start_backups(&self, options: &LoadOptions, cli: ClusterCli) -> Fallible<BackupLoad> {
         let client =
             self.runtime.block_on(async { load::new_run(options, self.run_log.clone()).grpc_client() });
         BackupLoad::start(cli, &client, self.runtime, self.run_log.clone())

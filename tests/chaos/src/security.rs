@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::Fallible;
 
-const USER: &str = "chaos";
+pub const USER: &str = "chaos";
 const PASSWORD: &str = "430-km-of-river";
 /// The administrator's `--command-config` file, and the template for other users.
 pub const ADMINISTRATOR: &str = "admin.properties";

@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `classic` | a member assigns the partitions of each generation |
 //! | `consumer_protocol` | `consumer`: the coordinator assigns them (KIP-848) |
+//! | `streams_protocol` | `streams`: the coordinator assigns tasks (KIP-1071) |
 //!
 //! `transactional` commits offsets in a transaction.
 
 mod classic;
 mod consumer_protocol;
+mod streams_protocol;
 mod transactional;
 
 use std::collections::BTreeMap;
@@ -41,6 +43,8 @@ pub enum Protocol {
     Classic,
     /// The coordinator does.
     Consumer,
+    /// The coordinator assigns a task for each partition.
+    Streams,
 }
 
 pub struct Member {
@@ -53,8 +57,10 @@ pub struct Member {
     id: String,
     /// The generation or the member epoch; negative while it is not a member.
     generation: i32,
-    /// Its assignment by the `consumer` protocol.
+    /// Its assignment by the `consumer` or the `streams` protocol.
     owned: Vec<usize>,
+    /// The partitions of its standby tasks.
+    standby: Vec<usize>,
     /// Whether the next heartbeat has to confirm that.
     is_unconfirmed: bool,
     /// The subscribed topic.
@@ -72,6 +78,7 @@ impl Member {
             id: String::new(),
             generation: -1,
             owned: Vec::new(),
+            standby: Vec::new(),
             is_unconfirmed: false,
             topic: TopicId::default(),
         }
@@ -125,6 +132,7 @@ impl Member {
         match self.protocol {
             Protocol::Classic => self.join_classic(topic).await,
             Protocol::Consumer => self.join_consumer(topic).await,
+            Protocol::Streams => self.join_streams(topic).await,
         }
     }
 
@@ -133,6 +141,7 @@ impl Member {
         match self.protocol {
             Protocol::Classic => self.heartbeat_classic().await,
             Protocol::Consumer => self.heartbeat_consumer().await,
+            Protocol::Streams => self.heartbeat_streams().await,
         }
     }
 
@@ -141,6 +150,7 @@ impl Member {
         match self.protocol {
             Protocol::Classic => self.leave_classic().await,
             Protocol::Consumer => self.leave_consumer().await,
+            Protocol::Streams => self.leave_streams().await,
         }
     }
 

@@ -24,7 +24,7 @@ use crate::{RequestError, Topic};
 pub use pipeline::Pipeline;
 
 /// This version names topics by id, so that a recreated topic is not written to.
-const PRODUCE: i16 = 13;
+pub(crate) const PRODUCE: i16 = 13;
 const INIT_PRODUCER_ID: i16 = 5;
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
@@ -205,7 +205,12 @@ pub(crate) fn build_batch(mut builder: BatchBuilder, records: Vec<KeyValue>) -> 
     builder.build_batch()
 }
 
-fn produce_request(topic: &Topic, index: usize, batch: &Batch, ack_timeout: Duration) -> ProduceRequest {
+pub(crate) fn produce_request(
+    topic: &Topic,
+    index: usize,
+    batch: &Batch,
+    ack_timeout: Duration,
+) -> ProduceRequest {
     let data = PartitionProduceData { index: index as i32, records: Some(batch.bytes().clone()) };
     let topic = TopicProduceData {
         name: topic.name.clone(),

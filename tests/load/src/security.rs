@@ -1,16 +1,19 @@
 //! TLS and SASL for the Kafka protocol clients.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::io::AsyncWriteExt;
+use tokio::sync::watch;
 use vltava_kafka::client::{Call, frame_request};
 use vltava_kafka::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use vltava_kafka::messages::sasl_handshake_request::SaslHandshakeRequest;
+use vltava_kerberos::{Initiator, KerberosError};
 use vltava_model::access::ScramMechanism;
 use vltava_security::sasl::client::{ClientExchange, ClientStep, InvalidCredentials};
-use vltava_security::sasl::{Login, Nonce};
+use vltava_security::sasl::{Login, Mechanism, Nonce};
 use vltava_transport::{ByteStream, ClientTls, ClientTlsOptions, Dialer, Pem, TlsError};
 
 use crate::RequestError;
@@ -18,12 +21,20 @@ use crate::connection::{parse_response, read_frame};
 
 const SASL_HANDSHAKE: i16 = 1;
 const SASL_AUTHENTICATE: i16 = 2;
+const KDC_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The default is plaintext without a login. Clones share the keys derived from the password.
 #[derive(Clone, Debug, Default)]
 pub struct Security {
     dialer: Dialer,
-    login: Option<Login>,
+    login: Option<Credentials>,
+}
+
+#[derive(Clone, Debug)]
+enum Credentials {
+    Password(Login),
+    Token(watch::Receiver<String>),
+    Keytab { path: PathBuf, principal: String, service: String },
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -47,7 +58,21 @@ impl Security {
     /// Adds a login by SCRAM-SHA-512.
     pub fn log_in(self, name: &str, password: &str) -> Result<Self, SecurityError> {
         let login = Login::scram(ScramMechanism::Sha512, name, password)?;
-        Ok(Self { login: Some(login), ..self })
+        Ok(Self { login: Some(Credentials::Password(login)), ..self })
+    }
+
+    /// Each connection logs in by OAUTHBEARER with the latest token. It does not reauthenticate.
+    #[must_use]
+    pub fn with_tokens(self, tokens: watch::Receiver<String>) -> Self {
+        Self { login: Some(Credentials::Token(tokens)), ..self }
+    }
+
+    /// Each connection logs in by GSSAPI, with a ticket for `service` on the broker's host.
+    #[must_use]
+    pub fn with_keytab(self, path: PathBuf, principal: &str, service: &str) -> Self {
+        let keytab =
+            Credentials::Keytab { path, principal: principal.to_owned(), service: service.to_owned() };
+        Self { login: Some(keytab), ..self }
     }
 
     /// A connection to `HOST:PORT` without a login, for other protocols.
@@ -59,29 +84,28 @@ impl Security {
     pub(crate) async fn connect(&self, address: &str) -> Result<Box<dyn ByteStream>, RequestError> {
         let dialled = self.dial(address).await;
         let mut stream = dialled.map_err(|_| RequestError::NoResponse("the connection failed"))?;
-        if let Some(login) = &self.login {
-            log_in(&mut stream, login).await?;
+        match self.login.clone() {
+            None => {}
+            Some(Credentials::Password(login)) => log_in(&mut stream, &login).await?,
+            Some(Credentials::Token(tokens)) => {
+                let login = Login::token(&tokens.borrow()).expect("the harness issues well-formed tokens");
+                log_in(&mut stream, &login).await?;
+            }
+            Some(Credentials::Keytab { path, principal, service }) => {
+                let initiator =
+                    Initiator { service, principal: Some(principal), keytab: Some(path), ticket_cache: None };
+                log_in_with_ticket(&mut stream, &initiator, address).await?;
+            }
         }
         Ok(stream)
     }
 }
 
-/// Kafka's clients treat a refused login as fatal, so it is reported as an invalid response, which is not
-/// retried.
 async fn log_in(stream: &mut Box<dyn ByteStream>, login: &Login) -> Result<(), RequestError> {
-    let handshake = SaslHandshakeRequest { mechanism: login.mechanism().name().to_owned() };
-    let response = call(stream, SASL_HANDSHAKE, &handshake).await?;
-    if response.error_code != 0 {
-        return Err(refused(&format!("error {}, mechanisms {:?}", response.error_code, response.mechanisms)));
-    }
+    handshake(stream, login.mechanism()).await?;
     let (mut client, mut message) = ClientExchange::begin(login, &Nonce::new(rand::random()));
     loop {
-        let request = SaslAuthenticateRequest { auth_bytes: message.into() };
-        let response = call(stream, SASL_AUTHENTICATE, &request).await?;
-        if response.error_code != 0 {
-            return Err(refused(response.error_message.as_deref().unwrap_or("without a message")));
-        }
-        match client.step(&response.auth_bytes) {
+        match client.step(&authenticate(stream, message).await?) {
             Ok(ClientStep::Done) => return Ok(()),
             Ok(ClientStep::Continue { client: next, message: reply }) => (client, message) = (next, reply),
             Err(error) => return Err(RequestError::InvalidResponse(error.to_string())),
@@ -89,6 +113,50 @@ async fn log_in(stream: &mut Box<dyn ByteStream>, login: &Login) -> Result<(), R
     }
 }
 
+async fn log_in_with_ticket(
+    stream: &mut Box<dyn ByteStream>,
+    initiator: &Initiator,
+    address: &str,
+) -> Result<(), RequestError> {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let (first, mut message) = initiator.begin(host, KDC_TIMEOUT).await.map_err(kerberos_error)?;
+    let mut next = Some(first);
+    handshake(stream, Mechanism::Gssapi).await?;
+    loop {
+        let response = authenticate(stream, message).await?;
+        let Some(exchange) = next else { return Ok(()) };
+        let step = tokio::task::spawn_blocking(move || exchange.step(&response));
+        (next, message) = step.await.expect("the step does not panic").map_err(kerberos_error)?;
+    }
+}
+
+fn kerberos_error(error: KerberosError) -> RequestError {
+    match error {
+        KerberosError::Transient(_) => RequestError::NoResponse("the KDC is unavailable"),
+        other => RequestError::InvalidResponse(other.to_string()),
+    }
+}
+
+async fn handshake(stream: &mut Box<dyn ByteStream>, mechanism: Mechanism) -> Result<(), RequestError> {
+    let request = SaslHandshakeRequest { mechanism: mechanism.name().to_owned() };
+    let response = call(stream, SASL_HANDSHAKE, &request).await?;
+    match response.error_code {
+        0 => Ok(()),
+        code => Err(refused(&format!("error {code}, mechanisms {:?}", response.mechanisms))),
+    }
+}
+
+async fn authenticate(stream: &mut Box<dyn ByteStream>, message: Vec<u8>) -> Result<Bytes, RequestError> {
+    let response =
+        call(stream, SASL_AUTHENTICATE, &SaslAuthenticateRequest { auth_bytes: message.into() }).await?;
+    match response.error_code {
+        0 => Ok(response.auth_bytes),
+        _ => Err(refused(response.error_message.as_deref().unwrap_or("without a message"))),
+    }
+}
+
+/// Kafka's clients treat a refused login as fatal, so it is reported as an invalid response, which is not
+/// retried.
 fn refused(reason: &str) -> RequestError {
     RequestError::InvalidResponse(format!("a login is refused: {reason}"))
 }
@@ -117,9 +185,7 @@ mod tests {
     use vltava_kafka::messages::sasl_handshake_response::SaslHandshakeResponse;
     use vltava_kafka::{ApiKey, Encode, Request, decode_header, frame_response};
     use vltava_model::access::ScramCredential;
-    use vltava_security::sasl::{
-        Exchange, ExchangeStep, Mechanism, PasswordVerifier, ServerContext, Users, scram,
-    };
+    use vltava_security::sasl::{Exchange, ExchangeStep, PasswordVerifier, ServerContext, Users, scram};
 
     use super::*;
     use crate::connection::Connection;

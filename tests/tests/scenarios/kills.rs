@@ -23,7 +23,9 @@ fn nothing_acknowledged_is_lost_to_kill_9_in_a_loop_with_sled() {
 fn kill_in_a_loop(engine: &str) {
     let mut rng = rng("kill loop");
     // Small files, so that journals are recycled and segments rolled while nodes die.
-    let mut cluster = three(&format!("{engine}\nleader.imbalance.check.interval.seconds = 2\nlog.journal.file.bytes = \"1MiB\""));
+    let mut cluster = three(&format!(
+        "{engine}\nleader.imbalance.check.interval.seconds = 2\nlog.journal.file.bytes = \"1MiB\""
+    ));
     create(&cluster, TOPIC, PARTITIONS, 3, &["segment.bytes=262144"]);
     let size = [60, 300, 2_000].choose(&mut rng).copied().expect("there are sizes");
     let load = Load::start(&cluster.servers(), &LoadOptions { size, ..LoadOptions::new(TOPIC, PARTITIONS) });
@@ -58,7 +60,9 @@ fn nothing_acknowledged_is_lost_in_a_storm_of_kills_with_sled() {
 /// Kills and starts nodes at random moments, also during startup and recovery, without waiting in between.
 fn kill_in_a_storm(engine: &str) {
     let mut rng = rng("storm");
-    let mut cluster = three(&format!("{engine}\nleader.imbalance.check.interval.seconds = 1\nlog.journal.file.bytes = \"1MiB\""));
+    let mut cluster = three(&format!(
+        "{engine}\nleader.imbalance.check.interval.seconds = 1\nlog.journal.file.bytes = \"1MiB\""
+    ));
     create(&cluster, TOPIC, PARTITIONS, 3, &["segment.bytes=131072"]);
     let options = LoadOptions { size: 500, producers: 3, ..LoadOptions::new(TOPIC, PARTITIONS) };
     let load = Load::start(&cluster.servers(), &options);

@@ -12,8 +12,6 @@ mod pipeline;
 mod restore;
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
@@ -24,6 +22,7 @@ use vltava_client::Client;
 
 use self::pipeline::Pipeline;
 use crate::Fallible;
+use crate::cluster_cli::ClusterCli;
 use crate::run_log::RunLog;
 
 const BACKUP_PAUSE: Duration = Duration::from_secs(4);
@@ -31,31 +30,6 @@ const BACKUP_PAUSE: Duration = Duration::from_secs(4);
 const RESTORES_MAX: usize = 4;
 /// Relative to the run's directory.
 const STORE: &str = "backups";
-
-/// Runs the command line against one cluster.
-#[derive(Clone)]
-pub struct ClusterCli {
-    pub binary: PathBuf,
-    pub dir: PathBuf,
-    pub servers: String,
-    pub command_config: Option<&'static Path>,
-}
-
-impl ClusterCli {
-    /// The arguments are separated by spaces. Returns the standard output.
-    fn run(&self, arguments: &str) -> Fallible<Vec<u8>> {
-        let mut command = Command::new(&self.binary);
-        command.current_dir(&self.dir).args(["--server", &self.servers]).args(arguments.split(' '));
-        if let Some(file) = self.command_config {
-            command.arg("--command-config").arg(file);
-        }
-        let output = command.output()?;
-        if output.status.success() {
-            return Ok(output.stdout);
-        }
-        Err(format!("`vltava {arguments}` failed: {}", String::from_utf8_lossy(&output.stderr).trim()).into())
-    }
-}
 
 struct Backup {
     id: String,

@@ -42,7 +42,14 @@ impl Fault for ClockStep {
         let nodes =
             testbed.cluster.nodes().iter().filter(|node| node.role == Role::Controller || is_minority);
         let nodes: Vec<u32> = nodes.map(|node| node.id).filter(|id| !stepped.contains(id)).collect();
-        let steps = if testbed.cluster.is_secured() { &STEPS[..STEPS.len() - 1] } else { &STEPS[..] };
+        let steps = if testbed.cluster.provider.is_some() {
+            // Beyond the allowed skew, a node cannot tell valid tokens and tickets from expired ones.
+            &STEPS[..2]
+        } else if testbed.cluster.is_secured() {
+            &STEPS[..STEPS.len() - 1]
+        } else {
+            &STEPS[..]
+        };
         let (Some(&node), Some(&(step, description))) = (pick(&nodes, rng), pick(steps, rng)) else {
             return Ok(None);
         };

@@ -14,6 +14,7 @@ mod machines;
 mod partition;
 mod pause;
 mod power;
+mod provider;
 mod replace;
 mod sled_loss;
 mod slow_net;
@@ -138,6 +139,9 @@ pub const ZONE_FAULTS: [&str; 4] = ["zone-loss", "isolate-zone", "cut-zones", "i
 /// The kinds that `--no-operator` adds.
 pub const HEALING_FAULTS: [&str; 3] = ["lose-broker", "empty-voter", "long-absence"];
 
+/// The kinds that `--sign-on` adds.
+pub const PROVIDER_FAULTS: [&str; 2] = ["provider-outage", "rotate-key"];
+
 pub const KINDS: &[FaultKind] = &[
     kind("kill", 14, (10, 6_000), || Box::new(Kill::new(KillTarget::AnyNode))),
     kind("kill-leader", 14, (10, 6_000), || Box::new(Kill::new(KillTarget::Leader))),
@@ -192,6 +196,8 @@ pub const KINDS: &[FaultKind] = &[
     on_demand(kind("empty-voter", 15, (10, 3_000), || Box::new(replace::ReplaceController::default()))),
     on_demand(kind("long-absence", 10, (6_000, 14_000), || Box::new(Kill::new(KillTarget::Leader)))),
     on_demand(kind("sled-loss", 10, (10, 3_000), || Box::new(sled_loss::SledLoss::default()))),
+    on_demand(kind("provider-outage", 20, (5_000, 20_000), || Box::new(provider::ProviderOutage))),
+    on_demand(kind("rotate-key", 15, (10, 20), || Box::new(provider::KeyRotation))),
     machine_kind("rollout", || Box::new(MachineFault::new(MachineFaultKind::Rollout))),
     machine_kind("missing-volume", || Box::new(MachineFault::new(MachineFaultKind::MissingVolume))),
     machine_kind("clone", || Box::new(MachineFault::new(MachineFaultKind::Clone))),

@@ -22,7 +22,8 @@ impl Fault for SledLoss {
         self.node = Some(node);
         testbed.cluster.kill(node)?;
         let metadata = testbed.cluster.node(node).disk.path().join("metadata");
-        fs::remove_dir_all(metadata.join("log")).map_err(|error| format!("sled-loss needs --sled: {error}"))?;
+        fs::remove_dir_all(metadata.join("log"))
+            .map_err(|error| format!("sled-loss needs --sled: {error}"))?;
         File::open(metadata)?.sync_all()?;
         testbed.data_losses.push(DataLoss::SledStore { node });
         Ok(Some(Injection::new(vec![node], "")))

@@ -13,9 +13,9 @@ use crate::{RequestError, Topic};
 const HEARTBEAT: i16 = 1;
 
 /// The member epochs that mean: join, leave, and leave temporarily as a static member.
-const JOIN_EPOCH: i32 = 0;
-const LEAVE_EPOCH: i32 = -1;
-const STATIC_LEAVE_EPOCH: i32 = -2;
+pub(super) const JOIN_EPOCH: i32 = 0;
+pub(super) const LEAVE_EPOCH: i32 = -1;
+pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
 
 impl Member {
     /// Joins, or releases all partitions, with a full request.

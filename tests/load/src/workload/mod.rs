@@ -3,12 +3,14 @@
 //! A client's name selects its random numbers, and all waiting is on tokio's timers, so that a simulation
 //! can replay it. Changing what a client draws, or in which order, changes the meaning of every kept seed.
 
+pub mod client_metrics;
 pub mod combined;
 pub mod grpc;
 pub mod kafka;
 pub mod mirror;
 pub mod pubsub;
 pub mod queues;
+pub mod quotas;
 pub mod schedules;
 
 use std::time::{Duration, SystemTime};

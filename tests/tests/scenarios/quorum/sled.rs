@@ -59,7 +59,8 @@ fn a_voter_that_is_behind_does_not_elect_a_peer_that_lacks_committed_entries() {
     fs::rename(old, store(&cluster, 1)).unwrap();
     cluster.spawn(1);
     cluster.spawn(3);
-    let refused = cluster.cli(&["topics", "create", "early", "--replica-assignment", "3", "--timeout", "10s"]);
+    let refused =
+        cluster.cli(&["topics", "create", "early", "--replica-assignment", "3", "--timeout", "10s"]);
     assert_ne!(refused.code, Some(0), "{}", cluster.logs());
     assert!(cluster.log(1).contains("behind its witness"), "{}", cluster.logs());
     cluster.spawn(2);
@@ -76,7 +77,8 @@ fn a_majority_that_is_behind_refuses_to_start() {
         lose_store(&mut cluster, id);
     }
     // The wait for an active controller is a multiple of the election timeout.
-    let short_wait = ["election.timeout.ms=60", "heartbeat.interval.ms=20"].map(|it| format!("controller.quorum.{it}"));
+    let short_wait =
+        ["election.timeout.ms=60", "heartbeat.interval.ms=20"].map(|it| format!("controller.quorum.{it}"));
     for id in followers {
         let output = cluster.try_server(id, &short_wait);
         assert_eq!(output.code, Some(1), "{}", output.err);

@@ -58,7 +58,7 @@ impl Administrator {
 
     /// Creates a topic, or finds the one that a request with a lost response created.
     /// Returns its id and the number of its partitions. The history and the workloads do not learn of it.
-    pub(crate) async fn create_undeclared_topic(
+    pub async fn create_undeclared_topic(
         &self,
         name: &str,
         partitions: u32,

@@ -10,7 +10,7 @@ use vltava_model::{ErrorCode, Offset};
 
 use super::{FETCH_WAIT, Group, HEARTBEAT_INTERVAL, REJOIN_BACKOFF_MAX, join_and_assign};
 use crate::consumer::Consumer;
-use crate::member::Member;
+use crate::member::{Member, Protocol};
 use crate::workload::pause;
 use crate::{RequestError, Run, Topic};
 
@@ -27,6 +27,10 @@ pub async fn consume_in_group(run: Run, name: String, group: Group) {
         pause(&mut random, DOWNTIME_MAX).await;
         // Looked up each time, since partitions may be added.
         let Some(topic) = run.topic(group.topic) else { continue };
+        if group.protocol == Protocol::Streams {
+            // Commits of the other tasks would hide one that is never assigned again.
+            (0..topic.partitions.len()).for_each(|index| run.expect_commits(&task_name(group.id, index)));
+        }
         incarnation += 1;
         let mut consumer = GroupConsumer {
             run: &run,
@@ -147,6 +151,7 @@ impl GroupConsumer<'_> {
                 self.committed.retain(|(known, _)| *known != index);
                 self.committed.push((index, offset));
                 self.run.note_commit(self.member.group());
+                self.run.note_commit(&task_name(self.member.group(), index));
             }
             let partition = self.topic.partitions[index];
             let commit = Commit { consumer: self.client, partition, offset, invoked, completed, outcome };
@@ -154,6 +159,10 @@ impl GroupConsumer<'_> {
         }
         response.map(drop)
     }
+}
+
+fn task_name(group: &str, index: usize) -> String {
+    format!("task {index} of {group}")
 }
 
 fn commit_outcome(result: &Result<(), RequestError>) -> Outcome<()> {
