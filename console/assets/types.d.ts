@@ -220,7 +220,7 @@ interface TopicAbout extends Rated {
   min_insync_racks: number | null;
   configs: Record<string, string>;
   size_bytes: number | null;
-  records: number;
+  records: number | null;
 }
 interface DeletedRow { name: string; topic_id: string; partition_count: number; deleted_at_ms: number | null; time_left_ms: number; is_name_taken: boolean }
 interface RemoteTotals { segments: number; bytes: number; unsaved_bytes: number; unsaved_age_ms: number }

@@ -55,9 +55,10 @@ impl From<&LogDir> for Directory {
 }
 
 impl Disks {
-    /// The size of a topic in bytes, with each partition counted once.
-    pub fn topic(&self, topic: &str) -> Option<u64> {
-        self.partitions.get(topic).map(|partitions| partitions.values().sum())
+    /// The size of a topic in bytes, with each partition counted once; `None` unless all sizes are known.
+    pub fn topic(&self, topic: &str, partition_count: usize) -> Option<u64> {
+        let sizes = self.partitions.get(topic)?;
+        (sizes.len() >= partition_count).then(|| sizes.values().sum())
     }
 
     /// The size of a partition's largest replica in bytes.
@@ -124,7 +125,8 @@ mod tests {
             ),
             away,
         ]);
-        assert_eq!((disks.topic("t"), disks.topic("u")), (Some(78), None));
+        assert_eq!((disks.topic("t", 2), disks.topic("u", 1)), (Some(78), None));
+        assert_eq!(disks.topic("t", 3), None);
         assert_eq!((disks.partition("t", 0), disks.partition("t", 2)), (Some(70), None));
         assert_eq!(disks.replicas(2), [(("t", 0), 50)].into());
         assert_eq!(disks.worst(1).unwrap().path, "b");

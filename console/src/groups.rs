@@ -299,6 +299,10 @@ impl Lag {
     fn plus<'a>(mut self, partitions: impl IntoIterator<Item = &'a GroupPartition>) -> Self {
         let mut has_unknown_age = false;
         for at in partitions {
+            // A sum without the partitions that have no leader would look better than it is.
+            if at.committed_offset.is_some() && at.lag.is_none() {
+                return Self::default();
+            }
             self.lag = at.lag.map(|lag| lag + self.lag.unwrap_or(0)).or(self.lag);
             self.lag_ms = self.lag_ms.max(at.lag_ms);
             has_unknown_age |= at.lag > Some(0) && at.lag_ms.is_none();
@@ -392,6 +396,16 @@ mod tests {
         assert_eq!(group.lag.lag_ms, None);
         assert_eq!(group.lag_by_topic["orders"].lag_ms, None);
         assert_eq!(group.lag_by_topic["audit"].lag_ms, Some(0));
+    }
+
+    #[test]
+    fn the_lag_is_unknown_while_a_partition_with_a_commit_has_no_leader() {
+        let mut found = found();
+        found.partitions[2].committed_offset = Some(4);
+        found.partitions[2].lag = None;
+        let group = Group::from(found);
+        assert_eq!([group.lag, group.lag_by_topic["orders"]], [Lag::default(); 2]);
+        assert_eq!(group.lag_by_topic["audit"].lag, Some(3));
     }
 
     #[test]

@@ -53,8 +53,8 @@ pub struct TopicDetails {
     /// Only those that were set for the topic.
     configs: BTreeMap<String, String>,
     size_bytes: Option<u64>,
-    /// Without partitions whose leaders did not respond.
-    records: u64,
+    /// `None` unless the leaders of all partitions responded.
+    records: Option<u64>,
     traffic: Option<Traffic>,
     /// With `deliver.to`.
     schedule: Option<Schedule>,
@@ -175,7 +175,11 @@ pub async fn describe(
     let (mut about, partitions) = details(topic, &disks, &moves);
     about.schedule = schedule.map(Schedule::from);
     about.traffic = activity::of_topic(rates.as_ref(), name);
-    Ok(Json(page(partitions, PARTITIONS, &query)?.with_about(about)))
+    let incomplete = about
+        .records
+        .is_none()
+        .then(|| "Some partitions are unavailable, so the totals are incomplete.".to_owned());
+    Ok(Json(page(partitions, PARTITIONS, &query)?.with_about(about).with_incomplete(incomplete)))
 }
 
 /// A topic with the offsets of its partitions.
@@ -220,7 +224,7 @@ fn rows(topics: &[TopicDescription], disks: &Disks, moves: &Moves) -> Vec<Topic>
             internal: topic.internal,
             partition_count: topic.partitions.len(),
             replication_factor: topic.replication_factor,
-            size_bytes: disks.topic(&topic.name),
+            size_bytes: disks.topic(&topic.name, topic.partitions.len()),
             not_in_sync: partitions().filter(|at| lacks(at)).count(),
             leaderless: partitions().filter(|at| at.leader.is_none()).count(),
             arriving: partitions().filter(|at| arrives(at)).count(),
@@ -264,13 +268,13 @@ fn details(topic: TopicDescription, disks: &Disks, moves: &Moves) -> (TopicDetai
     let mut partitions: Vec<Partition> = topic.partitions.into_iter().map(partition).collect();
     partitions.sort_by_key(|at| at.partition);
     let about = TopicDetails {
-        size_bytes: disks.topic(&name),
+        size_bytes: disks.topic(&name, partitions.len()),
         internal: topic.internal,
         replication_factor: topic.replication_factor,
         min_insync_replicas: topic.min_insync_replicas,
         min_insync_racks: topic.min_insync_racks,
         configs: topic.configs.into_iter().collect(),
-        records: partitions.iter().filter_map(|at| at.records).sum(),
+        records: partitions.iter().map(|at| at.records).sum(),
         traffic: None,
         schedule: None,
         remote,
@@ -319,10 +323,10 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_without_a_leader_has_no_offsets_and_counts_no_records() {
+    fn a_partition_without_a_leader_has_no_offsets_and_makes_the_total_unknown() {
         let (about, partitions) =
             details(topic("t", &[(Some(2), &[2, 1]), (None, &[3])]), &Disks::default(), &Moves::default());
-        assert_eq!(about.records, 7);
+        assert_eq!(about.records, None);
         let shown: Vec<_> = partitions.iter().map(|at| (at.partition, at.records, &*at.behind)).collect();
         assert_eq!(shown, [(0, Some(7), &[3][..]), (1, None, &[1, 2][..])]);
     }
