@@ -44,9 +44,11 @@ pub fn start(load: &mut Load, cluster: &Cluster, cli: &ClusterCli, numbers: &Num
         let path = format!("/api/{route}={ARCHIVE}");
         load.repeat_check(&path.clone(), move |random| consoles.check_total(&path, total, random));
     }
-    for (path, column) in
-        [("/api/groups", "group"), ("/api/transactions", "id"), ("/api/topics?filter=archive", "name")]
-    {
+    for (path, column) in [
+        ("/api/groups?filter=idle", "group"),
+        ("/api/transactions", "id"),
+        ("/api/topics?filter=archive", "name"),
+    ] {
         let consoles = consoles.clone();
         let expected = vltava_tests::wait::until(path, TIMEOUT, || {
             let names = consoles.list(path, column, &mut load.run.random(path));
@@ -76,7 +78,11 @@ fn create_archive(cli: &ClusterCli) -> Fallible<()> {
             return Err(format!("the archive can't be written: {output:?}").into());
         }
     }
-    cli.run(&format!("groups reset-offsets {ARCHIVE} --topic {ARCHIVE} --to-earliest --execute")).map(drop)
+    // The idle groups have different coordinators. Unlike a group in its first rebalance, they survive a failover.
+    for group in (0..8).map(|number| format!("idle-{number}")).chain([ARCHIVE.to_owned()]) {
+        cli.run(&format!("groups reset-offsets {group} --topic {ARCHIVE} --to-earliest"))?;
+    }
+    Ok(())
 }
 
 impl Consoles {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{Ipv4Addr, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
@@ -41,7 +41,12 @@ pub struct Kdc {
 
 impl Kdc {
     pub fn start(dir: &Path, hosts: &BTreeSet<String>) -> Fallible<Self> {
-        let mut kdc = Self { dir: dir.to_owned(), port: free_port(), hosts: hosts.clone(), process: None };
+        let mut port = free_port();
+        // The KDC also listens for UDP, with which `free_port` reserves its blocks of ports.
+        while UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).is_err() {
+            port = free_port();
+        }
+        let mut kdc = Self { dir: dir.to_owned(), port, hosts: hosts.clone(), process: None };
         fs::write(dir.join(CONFIG), kdc.config())?;
         sandbox::run("kdb5_util", &["create", "-s", "-P", "master-password"])?;
         kdc.add_principal(USER, CLIENT_KEYTAB)?;
@@ -120,10 +125,14 @@ impl Provider for Kdc {
     }
 
     fn resume(&mut self) -> Fallible<()> {
-        let log = File::options().create(true).append(true).open(self.dir.join("kdc.log"))?;
-        self.process = Some(Command::new("krb5kdc").arg("-n").stderr(log).spawn()?);
+        let log = self.dir.join("kdc.log");
+        let output = File::options().create(true).append(true).open(&log)?;
+        self.process = Some(Command::new("krb5kdc").arg("-n").stderr(output).spawn()?);
         Ok(wait::until("the KDC", START_TIMEOUT, || {
-            TcpStream::connect((Ipv4Addr::LOCALHOST, self.port)).map(drop).map_err(|error| error.to_string())
+            let connected = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port));
+            connected
+                .map(drop)
+                .map_err(|error| format!("{error}\n{}", fs::read_to_string(&log).unwrap_or_default()))
         })?)
     }
 

@@ -39,7 +39,7 @@ struct Transfer {
 }
 
 impl GreedyClient {
-    /// The run counts a transfer that follows a throttled response as progress under this name.
+    /// The run counts each transfer on a connection that has been throttled as progress under this name.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Producer => "greedy producer",
@@ -78,7 +78,7 @@ impl GreedyClient {
             if is_throttled && bytes > 0 {
                 run.note_commit(self.name());
             }
-            is_throttled = throttle_time_ms > 0;
+            is_throttled |= throttle_time_ms > 0;
         }
         Ok(())
     }
