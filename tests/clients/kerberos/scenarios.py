@@ -167,6 +167,20 @@ def a_listener_follows_its_keytab(_: Program) -> None:
         assert is_admitted(*first_token()) and not is_admitted(*old_tickets[1])
 
 
+def a_key_may_have_another_version_but_not_another_principal(_: Program) -> None:
+    # Keytabs for Active Directory are often written from the password, with a guessed version.
+    for principal, version in (("typed/localhost", 3), ("neighbour/localhost", 1)):
+        run("kadmin.local", "addprinc", "-pw", "secret", "-kvno", version, principal)
+        run("ktutil", text=f"addent -password -p {principal} -k 1 -e aes256-cts\nsecret\nwkt typed.keytab\n")
+    with node("version", "--config", servers.node_config("version", jaas("typed/localhost", "typed.keytab"))) as server:
+        kinit("alice")
+        contains(run("kvno", "typed/localhost"), "kvno = 3")
+        assert is_admitted(*first_token("typed"))
+        contains(run("kvno", "-k", "typed.keytab", "neighbour/localhost"), "keytab entry valid")
+        assert not is_admitted(*first_token("neighbour"))
+        wait_for_log(server, f"neighbour/localhost@{REALM}")
+
+
 def bad_tickets_are_refused_and_explained(_: Program) -> None:
     add_key("other/localhost", "kafka.keytab")
     strict = write("strict.conf", Path("krb5.conf").read_text().replace("rdns", "clockskew = 5\nrdns"))
@@ -241,6 +255,25 @@ def mirror_check_takes_each_kind_of_credentials(kdc: Program) -> None:
         kdc.process.send_signal(signal.SIGCONT)
 
 
+def a_mirror_authenticates_at_a_dns_alias(_: Program) -> None:
+    alias, canonical = "broker.vltava.test", "machine.vltava.test"
+    variables = {
+        "LD_PRELOAD": "libnss_wrapper.so",
+        "NSS_WRAPPER_HOSTS": write("hosts", f"127.0.0.1 {canonical} {alias} localhost"),
+        # By default, the library replaces an alias with the canonical name.
+        "KRB5_CONFIG": write("usual.conf", Path("krb5.conf").read_text().replace("dns_canonicalize_hostname", "#")),
+    }
+    lines = f"bootstrap.servers={alias}:{SECURED}\nsasl.jaas.config={jaas('alice', 'alice.keytab')}"
+    file = client_file("alias", SECURED, lines)
+    # At first the KDC knows only the canonical name. Once it knows both, the advertised one counts, as in Java.
+    for host in (canonical, alias):
+        run("kadmin.local", "addprinc", "-randkey", f"kafka/{host}")
+        add_key(f"kafka/{host}", f"{host}.keytab")
+        config = Path(servers.node_config(host, jaas(f"kafka/{host}", f"{host}.keytab"))).read_text()
+        with node(host, "--config", write(f"{host}.toml", config.replace("//localhost", f"//{alias}")), **variables):
+            contains(run(VLTAVA, "mirror", "check", file, **variables), "orders")
+
+
 def a_mirror_of_kafka_outlives_tickets_keys_and_the_kdc(kdc: Program) -> None:
     records: list[str] = []
 
@@ -281,8 +314,10 @@ SCENARIOS = (
     a_doubtful_setup_gets_warnings,
     librdkafka_gets_the_user_that_the_current_rules_name,
     a_listener_follows_its_keytab,
+    a_key_may_have_another_version_but_not_another_principal,
     bad_tickets_are_refused_and_explained,
     mirror_check_takes_each_kind_of_credentials,
+    a_mirror_authenticates_at_a_dns_alias,
     java_reauthenticates_at_a_node_with_kafkas_configuration,
     java_librdkafka_and_a_mirror_authenticate_over_tls,
     a_listeners_own_properties_cannot_be_changed_at_run_time,
