@@ -52,16 +52,7 @@ impl Registry {
                 conflicts.count() + 1
             )));
         }
-        let skip = if self.continues(backup) { skip.min(ID_SKIP) } else { skip };
         Ok(self.complete(self.missing_records(backup, skip)))
-    }
-
-    /// Whether this is the backup's own registry, or a copy that has its own range of ids already. It needs no random
-    /// range, but still skips the minimum, because it may have been rolled back to a disk snapshot.
-    fn continues(&self, backup: &Self) -> bool {
-        let mut versions = backup.subjects.values().flat_map(|versions| versions.iter());
-        self.raise_highest_ids(backup, 0).is_empty()
-            && versions.any(|version| self.schema(version.subject.context(), version.id).is_some())
     }
 
     fn conflict(&self, backup: &Self, version: &Version) -> Option<String> {

@@ -101,7 +101,7 @@ fn ids_do_not_wrap_around() {
 }
 
 #[test]
-fn a_restore_into_the_original_keeps_its_live_versions_and_skips_the_minimum() {
+fn a_restore_into_the_original_keeps_its_live_versions_and_skips_ids_in_case_it_was_rolled_back() {
     let mut log = Log::default();
     log.register("other", "x").unwrap();
     for text in ["first", "bad", "worse"] {
@@ -113,7 +113,7 @@ fn a_restore_into_the_original_keeps_its_live_versions_and_skips_the_minimum() {
     log.append(log.registry.merge(&backup, 7 * crate::ID_SKIP).unwrap());
     assert_eq!(log.numbers("s", Visibility::Live), [1]);
     assert!((2..=5).all(|id| log.registry.has_id("s", id)));
-    assert_eq!(log.register("s", "next").unwrap().id, crate::ID_SKIP + 5);
+    assert_eq!(log.register("s", "next").unwrap().id, 7 * crate::ID_SKIP + 5);
 }
 
 #[test]
