@@ -209,7 +209,16 @@ fn dispatch(program: &Program, cli: Cli, context: &Context, on_wait: impl FnMut(
 
 /// Runs a client command on its own runtime.
 fn block_on(context: &Context, command: impl Future<Output = CliResult>) -> CliResult {
-    let command: LocalBoxFuture<'_, CliResult> = Box::pin(command);
+    let command: LocalBoxFuture<'_, CliResult> = Box::pin(async {
+        // A slow identity provider would otherwise look like a broker that does not respond. The command's own requests
+        // retry or report a failure.
+        let _ = tokio::time::timeout(
+            context.timeout.unwrap_or(std::time::Duration::MAX),
+            context.security.log_in(),
+        )
+        .await;
+        command.await
+    });
     match &context.discovery {
         Some(discovery) => run_on_new_runtime(discovery.supervise(command)),
         None => run_on_new_runtime(command),
