@@ -231,6 +231,12 @@ impl<'a> TopicSync<'a> {
         match local {
             // Its fetcher fails the topic.
             Some(local) if !local.has_source(&source) => return Ok(None),
+            None if name == schema_registry::TOPIC && view.image.topic_named(name).is_some() => {
+                return Err(blocked(
+                    "a topic of this name exists here, and replacing it would change what this cluster's schema ids mean: \
+                     exclude it, and run `vltava schemas recover _schemas` at the source to add its schemas",
+                ));
+            }
             None if view.image.topic_named(name).is_some() => {
                 return Err(blocked(
                     "a topic of this name exists here: exclude it, or replace it with `vltava mirror resync --topic`",
