@@ -57,10 +57,10 @@ fn aborted_records_stay_hidden_and_open_transactions_stay_local() {
                 (it["high_watermark"] == stable + count).then_some(())
             });
         }
-        assert!(
-            list_offset(&cluster, -5).is_ok_and(|last| last < stable),
-            "an open transaction is in the store"
-        );
+        let last = cluster.eventually("the tier to be loaded", || {
+            list_offset(&cluster, -5).map_err(|code| format!("{code:?}"))
+        });
+        assert!(last < stable, "an open transaction is in the store");
         let ended = if is_committed {
             runtime.block_on(transaction.commit())
         } else {
