@@ -1,4 +1,4 @@
-//! A topic of numbered JSON records. Each number is sent once, after the previous one has its outcome.
+//! A topic of numbered JSON records. Each number is sent once, after the previous one of its class has its outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -16,7 +16,9 @@ use crate::load::Load;
 pub const TOPIC: &str = "numbers";
 /// A record's key, which is also its field `class`, is its number modulo this.
 pub const CLASSES: u64 = 7;
-const SEND_INTERVAL: Duration = Duration::from_millis(150);
+const SEND_INTERVAL: Duration = Duration::from_millis(700);
+/// A leader that was just replaced reports its own end of the log until it isolates itself, or hears of its successor.
+const FORMER_LEADER_TIME: Duration = Duration::from_secs(5);
 
 /// When each number was acknowledged. Clones share it.
 #[derive(Clone, Default)]
@@ -29,16 +31,18 @@ impl Numbers {
         ))?;
         let numbers = Self::default();
         let run = load.expect_progress(TOPIC);
-        load.tasks.spawn(numbers.clone().produce(run));
+        // An unavailable partition stops only the producers of its own classes.
+        for class in 0..CLASSES {
+            load.tasks.spawn(numbers.clone().produce(run.clone(), class));
+        }
         Ok(numbers)
     }
 
-    async fn produce(self, run: Run) {
+    async fn produce(self, run: Run, class: u64) {
         let client = run.grpc_client();
         let mut producer = Producer::new(client.clone(), ProducerOptions::default());
-        let mut number = 0;
+        let mut number = class;
         while run.sleep(SEND_INTERVAL).await {
-            let class = number % CLASSES;
             let value = json!({"n": number, "class": class}).to_string();
             let record =
                 Record::new(TOPIC).key(class.to_string()).value(value).header("n", number.to_string());
@@ -48,7 +52,7 @@ impl Numbers {
             } else {
                 producer = Producer::new(client.clone(), ProducerOptions::default());
             }
-            number += 1;
+            number += CLASSES;
         }
     }
 
@@ -65,8 +69,9 @@ impl Numbers {
             return Err(format!("record {number} is repeated, or is not of class {class}"));
         }
         let acknowledged = self.0.locked();
-        let mut expected =
-            acknowledged.iter().filter(|(number, at)| **number % CLASSES == class && **at < asked_at);
+        let mut expected = acknowledged
+            .iter()
+            .filter(|(number, at)| **number % CLASSES == class && **at + FORMER_LEADER_TIME < asked_at);
         match expected.find(|(number, _)| !found.contains(number)) {
             Some((number, at)) => Err(format!(
                 "a complete answer lacks record {number}, which was acknowledged {:?} before the request",
