@@ -12,10 +12,10 @@ use serde_json::Value;
 use vltava_tests::cluster::rest_call_at;
 
 use super::numbers::{self, CLASSES, Numbers, TOPIC};
-use crate::Fallible;
 use crate::cluster::{Cluster, Role};
 use crate::cluster_cli::ClusterCli;
 use crate::load::Load;
+use crate::{Fallible, START_TIMEOUT};
 
 /// A topic, and a group that has read none of it. They never change, so even a cached total must be exact.
 const ARCHIVE: &str = "archive";
@@ -50,7 +50,7 @@ pub fn start(load: &mut Load, cluster: &Cluster, cli: &ClusterCli, numbers: &Num
         ("/api/topics?filter=archive", "name"),
     ] {
         let consoles = consoles.clone();
-        let expected = vltava_tests::wait::until(path, TIMEOUT, || {
+        let expected = vltava_tests::wait::until(path, START_TIMEOUT, || {
             let names = consoles.list(path, column, &mut load.run.random(path));
             names.filter(|names| !names.is_empty()).ok_or_else(|| "it lists nothing".to_owned())
         })?;
