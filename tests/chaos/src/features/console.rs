@@ -50,9 +50,12 @@ pub fn start(load: &mut Load, cluster: &Cluster, cli: &ClusterCli, numbers: &Num
         ("/api/topics?filter=archive", "name"),
     ] {
         let consoles = consoles.clone();
+        let mut random = load.run.random(path);
         let expected = vltava_tests::wait::until(path, START_TIMEOUT, || {
-            let names = consoles.list(path, column, &mut load.run.random(path));
-            names.filter(|names| !names.is_empty()).ok_or_else(|| "it lists nothing".to_owned())
+            let names = consoles.list(path, column, &mut random);
+            names
+                .filter(|names| !names.is_empty())
+                .ok_or_else(|| "it has no complete answer with rows".to_owned())
         })?;
         load.repeat_check(path, move |random| match consoles.list(path, column, random) {
             Some(names) if !names.is_superset(&expected) => {
