@@ -5,6 +5,7 @@
 use std::fs;
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
@@ -45,6 +46,8 @@ pub struct TokenIssuer {
     state: Arc<Mutex<IssuerState>>,
     tokens: watch::Receiver<String>,
     grpc: vltava_client::Security,
+    /// Dropping it stops the renewals.
+    _stop: mpsc::Sender<()>,
     _server: JoinSet<std::io::Result<()>>,
 }
 
@@ -84,15 +87,17 @@ impl TokenIssuer {
         let file = dir.join(TOKEN_FILE);
         let (sender, tokens) = watch::channel(renew_token(&state, &file)?);
         let grpc = vltava_client::Security::from_properties(CLIENT_PROPERTIES, dir)?;
-        let issuer = Self { address, state: state.clone(), tokens, grpc: grpc.clone(), _server: server };
-        // It ends when the run's directory is removed. An earlier failure would show as refused logins.
+        let (stop, stopped) = mpsc::channel();
+        let issuer =
+            Self { address, state: state.clone(), tokens, grpc: grpc.clone(), _stop: stop, _server: server };
+        // A failure of this thread shows as refused logins.
         std::thread::spawn(move || -> Fallible<()> {
-            loop {
-                std::thread::sleep(RENEWAL_INTERVAL);
+            while stopped.recv_timeout(RENEWAL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 sender.send(renew_token(&state, &file)?)?;
                 // By itself, the client reads the file only once a minute.
                 grpc.refresh()?;
             }
+            Ok(())
         });
         Ok(issuer)
     }
