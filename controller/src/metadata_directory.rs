@@ -112,7 +112,7 @@ pub(crate) async fn open_or_repair(
 }
 
 /// Opens the Raft store, and reads or creates the directory's identity.
-async fn open(
+pub(crate) async fn open(
     directory_options: DirectoryOptions,
     feed_bytes: usize,
 ) -> Result<MetadataDirectory, StartError> {

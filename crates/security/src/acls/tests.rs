@@ -40,7 +40,7 @@ fn authorizer_with(settings: AuthorizerSettings, acls: &str) -> Authorizer {
 /// Decides `PRINCIPAL OPERATION RESOURCE NAME [HOST]`. Without a name, asks for any resource of the type.
 fn ask(authorizer: &Authorizer, request: &str) -> String {
     let words: Vec<&str> = request.split_whitespace().collect();
-    let principal = words[0].parse().unwrap();
+    let principal: Principal = words[0].parse().unwrap();
     let operation = AclOperation::from_name(words[1]).unwrap();
     let resource = ResourceType::from_name(words[2]).unwrap();
     let host = words.get(4).unwrap_or(&"192.168.1.9").parse().unwrap();
@@ -281,7 +281,7 @@ proptest! {
             for (host, operation) in [("10.0.0.1", AclOperation::Read), ("10.0.0.3", AclOperation::Describe)] {
                 let requested = (principal, host, operation);
                 let scan = |name: &str| scan(&settings, &acls, requested, name);
-                let principal = principal.parse().unwrap();
+                let principal: Principal = principal.parse().unwrap();
                 let host = host.parse().unwrap();
                 for name in NAMES.iter().copied().chain(["abac", "ac", "d"]) {
                     let decision = authorizer.decide((&principal).into(), host, operation, ResourceType::Topic, name);

@@ -108,7 +108,7 @@ fn the_example_of_rfc_7677_comes_out_on_both_sides() {
         assert_eq!(String::from_utf8_lossy(&response), expected);
         let Ok(ClientStep::Continue { client, message }) = client.step(&response) else { panic!() };
         assert_eq!(String::from_utf8_lossy(&message), format!("c=biws,r={nonce},p={proof}"));
-        let ExchangeStep::Done { name, response, session_lifetime } =
+        let ExchangeStep::Done { name, response, session_lifetime, .. } =
             exchange.step(&message, &broker.server())
         else {
             panic!()
@@ -234,7 +234,7 @@ fn a_token_lets_in_for_as_long_as_it_is_good() {
         let token = token(&json!({ "alg": "ES256" }), &json!({ "sub": "carol", "exp": end }));
         let (_, first) = ClientExchange::begin(&Login::token(&token).unwrap(), &Nonce::new([0; 24]));
         match broker.first(Mechanism::OAuthBearer, &first) {
-            ExchangeStep::Done { name, response, session_lifetime } => {
+            ExchangeStep::Done { name, response, session_lifetime, .. } => {
                 assert_eq!((name.as_str(), response.len()), ("carol", 0));
                 session_lifetime
             }
