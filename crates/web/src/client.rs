@@ -61,8 +61,6 @@ pub enum WebError {
     TooLarge(usize),
     #[error("the server redirects {0}: configure the final URL")]
     Redirect(&'static str),
-    #[error("the URL has the path segment `.` or `..`, which would select another resource")]
-    DotSegment,
 }
 
 impl WebClient {
@@ -103,11 +101,6 @@ impl WebClient {
     }
 
     async fn follow(&self, first: &WebAddress, request: &WebRequest<'_>) -> Result<Response, WebError> {
-        // The library would resolve them, and turn a change of the subject `.` into one of the whole registry.
-        if first.path().to_ascii_lowercase().replace("%2e", ".").split('/').any(|it| it == "." || it == "..")
-        {
-            return Err(WebError::DotSegment);
-        }
         let mut address = first.clone();
         for _ in 0..=REDIRECTS_MAX {
             let response = Box::pin(self.send(&address, request, address.has_origin_of(first))).await?;

@@ -108,8 +108,6 @@ async fn failures_are_told_apart() {
     assert!(matches!(client().get(&server.url, None, 3).await, Err(WebError::TooLarge(3))));
     let untrusting = WebClient::new(WebOptions::default());
     assert!(matches!(untrusting.get(&server.url, None, 4).await, Err(WebError::Tls(_))));
-    let dot = format!("{}config/%2E", server.url).parse().unwrap();
-    assert!(matches!(client().get(&dot, None, 4).await, Err(WebError::DotSegment)));
 }
 
 #[tokio::test]

@@ -315,8 +315,14 @@ fn parse<T: DeserializeOwned>(body: &[u8]) -> RegistryResult<T> {
     })
 }
 
-/// For a path segment, where a proxy would resolve the name `..`.
+/// For a path segment. The HTTP library would resolve the subjects `.` and `..` even if they are escaped, so they are
+/// qualified with the default context.
 pub(crate) fn escape(name: &str) -> PercentEncode<'_> {
+    let name = match name {
+        "." => ":.:.",
+        ".." => ":.:..",
+        name => name,
+    };
     utf8_percent_encode(name, NON_ALPHANUMERIC)
 }
 
