@@ -32,8 +32,11 @@ fn problems(release: &Packages, unified: &Packages, workspace: &Packages) -> Vec
     let is_released = |id: &str| release.iter().any(|package| package.id == id);
     let mut problems = Vec::new();
     for Package { id, features } in workspace.difference(unified) {
-        // A crate of ours needs no entry while it has no features.
-        if is_released(id) && !(id.starts_with("vltava-") && features.is_empty()) {
+        // A crate of ours needs no entry while it has no features. Nor does the client, because an entry would make
+        // every crate's tests depend on it.
+        let is_exempt =
+            id.starts_with("vltava-client ") || (id.starts_with("vltava-") && features.is_empty());
+        if is_released(id) && !is_exempt {
             problems.push(format!(
                 "{MANIFEST} does not enable {id} [{features}]: add the dependency or feature there"
             ));
