@@ -240,15 +240,19 @@ struct Visitor {
 
 impl Visitor {
     async fn grpc(&self, port: u16, path: &str) -> Option<Code> {
-        let mut channel = self
-            .dialer
-            .connect_lazy_from(&Endpoint::from_shared(format!("http://127.0.0.1:{port}")).unwrap(), "");
+        let mut channel = self.dialer.connect_lazy_from(
+            &Endpoint::from_shared(format!("http://127.0.0.1:{port}")).expect("it is a URL"),
+            "",
+        );
         let mut request = http::Request::post(path).header("content-type", "application/grpc");
         if let Some(token) = &self.token {
             request = request.header("authorization", format!("Bearer {token}"));
         }
         std::future::poll_fn(|context| channel.poll_ready(context)).await.ok()?;
-        let response = channel.call(request.body(tonic::body::Body::empty()).unwrap()).await.ok()?;
+        let response = channel
+            .call(request.body(tonic::body::Body::empty()).expect("the request is valid"))
+            .await
+            .ok()?;
         Some(Status::from_header_map(response.headers()).map_or(Code::Ok, |status| status.code()))
     }
 
@@ -263,6 +267,6 @@ impl Visitor {
         stream.flush().await.ok()?;
         let mut start = [0; 12];
         stream.read_exact(&mut start).await.ok()?;
-        Some(String::from_utf8_lossy(&start[9..]).parse().unwrap())
+        Some(String::from_utf8_lossy(&start[9..]).parse().expect("it is a status"))
     }
 }

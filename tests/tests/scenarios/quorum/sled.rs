@@ -15,7 +15,7 @@ fn store(cluster: &Cluster, id: u32) -> PathBuf {
 
 fn lose_store(cluster: &mut Cluster, id: u32) {
     cluster.kill(id);
-    fs::remove_dir_all(store(cluster, id)).unwrap();
+    fs::remove_dir_all(store(cluster, id)).expect("the store exists");
 }
 
 fn voter_directories(cluster: &Cluster) -> [Option<String>; 3] {
