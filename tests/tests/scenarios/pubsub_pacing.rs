@@ -214,7 +214,11 @@ fn a_slow_subscriber_gets_its_partitions_in_turn() {
     complete(&api, async {
         let mut subscription = open(&api, join()).await?;
         while BTreeSet::from_iter(handled.borrow().iter().map(|(partition, _)| *partition)).len() < 3 {
-            handle_next(&mut subscription, &handled).await?;
+            let delivery = subscription.receive().await?;
+            handled.borrow_mut().extend(delivery.records.iter().map(|it| (delivery.partition, it.offset)));
+            // At this pace, a turn has about 30 records, which is a small part of one fetch.
+            sleep(5 * WORK_TIME * delivery.records.len() as u32).await;
+            subscription.acknowledge(delivery.delivery_id);
         }
         Ok(())
     });
