@@ -16,6 +16,7 @@ Version: %{vltava_version}
 Release: %{vltava_revision}
 Summary: Replicated commit log for clients of Apache Kafka
 License: Apache-2.0
+%{?vltava_url:URL: %{vltava_url}}
 Requires: ca-certificates
 Requires(pre): /usr/sbin/useradd, /usr/sbin/groupadd
 # RPM 4.19 and later make a package depend on the owners of its files.
