@@ -29,8 +29,11 @@ def run(test_class: str, methods: str, results: Path, binary: Path | None) -> bo
         "--add-opens=java.security.jgss/sun.security.krb5=ALL-UNNAMED",
         # Kafka's fixtures would report the thread of the connection pool as a leak.
         "-Dhttp.keepAlive=false",
+        # Mockito would attach it by process ID, which is the same in all namespaces.
+        f"-javaagent:{next(TARGET.glob('jars/byte-buddy-agent-*.jar'))}",
         f"-Djava.io.tmpdir={scratch}",
         f"-Dlog4j2.configurationFile={HERE / 'log4j2.properties'}",
+        f"-Dvltava.keys={TARGET / 'keys'}",
         f"-Dvltava.settings={HERE / 'settings'}",
         *["-cp", ":".join(str(TARGET / folder) for folder in folders)],
         *["vltava.Runner", test_class, methods, str(results)],
@@ -42,5 +45,7 @@ def run(test_class: str, methods: str, results: Path, binary: Path | None) -> bo
     with results.with_suffix(".log").open("a") as log:
         code = EXIT_HUNG
         while code == EXIT_HUNG:
-            code = subprocess.call([*SANDBOX, str(scratch), *java], env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+            code = subprocess.call(
+                [*SANDBOX, str(scratch), *java], env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            )
     return code == 0

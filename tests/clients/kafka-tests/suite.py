@@ -25,13 +25,19 @@ ALL_METHODS = ".*"
 
 def parse_arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/clients/kafka-tests/run", description=__doc__)
-    parser.add_argument("classes", nargs="*", metavar="CLASS", help="a class name with or without its package, such as 'Offset*Test'")
+    parser.add_argument(
+        "classes", nargs="*", metavar="CLASS", help="a class name with or without its package, such as 'Offset*Test'"
+    )
     parser.add_argument("--selection", action="store_true", help="run the classes in the file `selection`")
     parser.add_argument("--methods", default=ALL_METHODS, metavar="REGEX", help="run only the methods with these names")
     parser.add_argument("--kafka", action="store_true", help="run against Apache Kafka, as a control")
-    parser.add_argument("--again", choices=["all", "failed", "unlisted"], help="discard these results of an earlier run")
+    parser.add_argument(
+        "--again", choices=["all", "failed", "unlisted"], help="discard these results of an earlier run"
+    )
     parser.add_argument("--results", type=Path, metavar="DIR", help="where results and logs are kept")
-    parser.add_argument("--jobs", type=int, default=2 * (os.cpu_count() or 1), help="classes at once (default: two per core)")
+    parser.add_argument(
+        "--jobs", type=int, default=2 * (os.cpu_count() or 1), help="classes at once (default: two per core)"
+    )
     return parser.parse_args()
 
 
@@ -63,7 +69,9 @@ def run_class(name: str, arguments: argparse.Namespace, binary: Path | None, gro
         return result.name == name or re.fullmatch(arguments.methods, method) is not None
 
     earlier = read_results(file)
-    kept = [it for it in earlier if not (is_selected(it) and arguments.again in ["all", it.outcome, verdict(it, groups)])]
+    kept = [
+        it for it in earlier if not (is_selected(it) and arguments.again in ["all", it.outcome, verdict(it, groups)])
+    ]
     if kept != earlier:
         complete.unlink(missing_ok=True)
         file.write_text("".join("\t".join(astuple(result)) + "\n" for result in kept))
@@ -84,13 +92,21 @@ def main() -> int:
     arguments = parse_arguments()
     subprocess.check_call([HERE / "install"])
     classes = select(arguments.classes + ((HERE / "selection").read_text().split() if arguments.selection else []))
-    binary = None if arguments.kafka else Path(subprocess.check_output([".ci/binary", "release"], text=True).strip()).resolve()
+    binary = (
+        None
+        if arguments.kafka
+        else Path(subprocess.check_output([".ci/binary", "release"], text=True).strip()).resolve()
+    )
     groups = [group for group in read_groups(HERE / "expected.toml") if binary or group.kind == "kafka"]
     arguments.results = (arguments.results or default_directory(binary)).resolve()
     arguments.results.mkdir(parents=True, exist_ok=True)
     print(f"{len(classes)} classes; results and logs are in {arguments.results}", flush=True)
     with ThreadPoolExecutor(arguments.jobs) as pool:
-        results = [result for of_class in pool.map(lambda name: run_class(name, arguments, binary, groups), classes) for result in of_class]
+        results = [
+            result
+            for of_class in pool.map(lambda name: run_class(name, arguments, binary, groups), classes)
+            for result in of_class
+        ]
     for result in results:
         if verdict(result, groups) == "unlisted":
             print(f"FAILED {result.name}: {result.reason[:400]}")

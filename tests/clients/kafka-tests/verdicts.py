@@ -1,11 +1,12 @@
 """Judges the results by the list of expected failures."""
 
 import re
-import tomllib
 from collections import Counter
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import Path
+
+import tomllib
 
 HEADINGS = {
     "passed": "Passed",
@@ -62,5 +63,6 @@ def verdict(result: Result, groups: list[Group]) -> str:
 def table(counts: Counter[str]) -> str:
     rows = [f"| {heading} | {counts[kind]:,} |" for kind, heading in HEADINGS.items()]
     applicable = sum(counts[kind] for kind in APPLICABLE)
-    share = f"{counts['passed']:,} of {applicable:,} applicable tests passed ({counts['passed'] / max(applicable, 1):.1%})."
+    passed = counts["passed"]
+    share = f"{passed:,} of {applicable:,} applicable tests passed ({passed / max(applicable, 1):.1%})."
     return "\n".join(["| Result | Tests |", "|---|---|", *rows, "", share])

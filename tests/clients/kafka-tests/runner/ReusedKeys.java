@@ -1,5 +1,11 @@
 package vltava;
 
+import java.io.IOException;
+import java.io.ObjectInputStream;
+import java.io.ObjectOutputStream;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.nio.file.StandardCopyOption;
 import java.security.GeneralSecurityException;
 import java.security.KeyPair;
 import java.security.KeyPairGenerator;
@@ -7,15 +13,12 @@ import java.security.KeyPairGeneratorSpi;
 import java.security.Provider;
 import java.security.SecureRandom;
 import java.security.Security;
-import java.util.Map;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicInteger;
 
-/** Lets the tests of a class share their RSA keys, whose generation would take most of a TLS test's time. */
+/** Lets all tests share their RSA keys, whose generation would take most of a TLS test's time. */
 public final class ReusedKeys extends KeyPairGeneratorSpi {
     /** The index of the next key. The keys within one test differ. */
     static final AtomicInteger NEXT = new AtomicInteger();
-    private static final Map<String, KeyPair> KEYS = new ConcurrentHashMap<>();
 
     private int bits = 2048;
 
@@ -32,14 +35,27 @@ public final class ReusedKeys extends KeyPairGeneratorSpi {
 
     @Override
     public KeyPair generateKeyPair() {
-        return KEYS.computeIfAbsent(bits + "/" + NEXT.getAndIncrement(), name -> {
-            try {
-                var generator = KeyPairGenerator.getInstance("RSA", "SunRsaSign");
-                generator.initialize(bits);
-                return generator.generateKeyPair();
-            } catch (GeneralSecurityException error) {
-                throw new IllegalStateException(error);
+        Path file = Path.of(System.getProperty("vltava.keys"), bits + "-" + NEXT.getAndIncrement());
+        try {
+            if (!Files.exists(file)) {
+                generateInto(file);
             }
-        });
+            try (var input = new ObjectInputStream(Files.newInputStream(file))) {
+                return (KeyPair) input.readObject();
+            }
+        } catch (IOException | GeneralSecurityException | ClassNotFoundException error) {
+            throw new IllegalStateException(error);
+        }
+    }
+
+    /** Other JVMs may read the file at any time. */
+    private void generateInto(Path file) throws IOException, GeneralSecurityException {
+        var generator = KeyPairGenerator.getInstance("RSA", "SunRsaSign");
+        generator.initialize(bits);
+        Path partial = Files.createTempFile(Files.createDirectories(file.getParent()), "partial", "");
+        try (var output = new ObjectOutputStream(Files.newOutputStream(partial))) {
+            output.writeObject(generator.generateKeyPair());
+        }
+        Files.move(partial, file, StandardCopyOption.ATOMIC_MOVE);
     }
 }

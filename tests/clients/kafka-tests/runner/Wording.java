@@ -1,10 +1,7 @@
 package vltava;
 
-import java.io.File;
 import java.util.regex.Pattern;
-import net.bytebuddy.ByteBuddy;
 import net.bytebuddy.asm.Advice;
-import net.bytebuddy.matcher.ElementMatchers;
 
 /** Lets a test continue after another error message, epoch or heartbeat interval, so that its remaining checks run. It still fails. */
 public final class Wording {
@@ -13,13 +10,6 @@ public final class Wording {
     private static final Pattern SENTENCE = Pattern.compile(".*\\p{Alpha}+ \\p{Lower}+ \\p{Lower}+.*");
 
     private Wording() {}
-
-    /** Writes a copy of JUnit's {@code AssertEquals} that consults this class into the given directory. */
-    public static void main(String[] arguments) throws Exception {
-        new ByteBuddy().redefine(Class.forName("org.junit.jupiter.api.AssertEquals"))
-            .visit(Advice.to(Wording.class).on(ElementMatchers.named("failNotEqual")))
-            .make().saveIn(new File(arguments[0]));
-    }
 
     @Advice.OnMethodEnter(skipOn = Advice.OnNonDefaultValue.class, inline = false)
     public static boolean defers(@Advice.Argument(0) Object expected, @Advice.Argument(1) Object actual) {

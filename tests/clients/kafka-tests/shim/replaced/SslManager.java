@@ -6,13 +6,16 @@ import java.security.GeneralSecurityException;
 import java.util.AbstractMap;
 import java.util.Map;
 import java.util.Set;
-import java.util.UUID;
 import org.apache.kafka.common.network.ConnectionMode;
 import org.apache.kafka.test.TestSslUtils.SslConfigsBuilder;
 
 /** Generates a key only for a cluster that uses TLS, because that takes longer than most tests. */
 public class SslManager {
-    private final File trustStore = new File(System.getProperty("java.io.tmpdir"), UUID.randomUUID() + ".jks");
+    private final File trustStore;
+
+    public SslManager() throws IOException {
+        trustStore = File.createTempFile("truststore", ".jks");
+    }
 
     public Map<String, Object> createSslConfig() {
         return new AbstractMap<>() {

@@ -1,8 +1,11 @@
 package vltava;
 
 import java.io.File;
+import java.io.IOException;
 import java.net.InetSocketAddress;
+import java.security.GeneralSecurityException;
 import java.util.ArrayList;
+import java.util.Base64;
 import java.util.Collection;
 import java.util.List;
 import java.util.Locale;
@@ -13,6 +16,9 @@ import java.util.TreeMap;
 import java.util.concurrent.CompletableFuture;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
+import javax.crypto.EncryptedPrivateKeyInfo;
+import javax.crypto.SecretKeyFactory;
+import javax.crypto.spec.PBEKeySpec;
 import kafka.server.KafkaConfig;
 import org.apache.kafka.common.Endpoint;
 import org.apache.kafka.common.config.types.Password;
@@ -90,6 +96,7 @@ public final class NodeConfig {
             properties.merge("super.users", "User:ANONYMOUS", (own, added) -> own + ";" + added);
         }
         properties.put("metrics.anonymous.enable", "true");
+        properties.computeIfPresent("ssl.keystore.key", (name, pem) -> decrypted(text(pem)));
         addListeners(properties);
         replacePlugins(properties);
         CurrentTest.settings().forEach((name, value) -> {
@@ -137,6 +144,21 @@ public final class NodeConfig {
             var store = new File(System.getProperty("java.io.tmpdir"), "store-" + clusterId);
             store.mkdirs();
             properties.put("remote.log.storage.url", "file://" + store);
+        }
+    }
+
+    /** Vltava does not read encrypted keys in PEM, and its error asks for this conversion. */
+    private String decrypted(String pem) {
+        if (!pem.contains("ENCRYPTED")) {
+            return pem;
+        }
+        try {
+            var encrypted = new EncryptedPrivateKeyInfo(Base64.getMimeDecoder().decode(pem.replaceAll("-----.*?-----", "")));
+            var password = new PBEKeySpec(originals.get("ssl.key.password").toCharArray());
+            byte[] key = encrypted.getKeySpec(SecretKeyFactory.getInstance(encrypted.getAlgName()).generateSecret(password)).getEncoded();
+            return "-----BEGIN %1$s-----\n%2$s\n-----END %1$s-----".formatted("PRIVATE KEY", Base64.getMimeEncoder().encodeToString(key));
+        } catch (IOException | GeneralSecurityException error) {
+            throw new IllegalStateException(error);
         }
     }
 
