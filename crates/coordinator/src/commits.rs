@@ -2,6 +2,7 @@
 
 use vltava_model::{ErrorCode, ProducerId, TopicPartition};
 
+use crate::consumer_protocol::CONSUMER;
 use crate::coordinator::Coordinator;
 use crate::group::Group;
 use crate::group_step::GroupStep;
@@ -203,7 +204,7 @@ impl Coordinator {
     /// Deletes offsets of a group, except for subscribed topics: one result for each, in order.
     ///
     /// # Errors
-    /// When the group does not exist, or its subscriptions can't be determined.
+    /// When the group does not exist, or has members that are not consumers.
     pub fn delete_offsets(
         &mut self,
         id: &GroupId,
@@ -214,14 +215,14 @@ impl Coordinator {
             return self.delete_share_offsets(id, &keys, output).map(|()| vec![Ok(()); keys.len()]);
         }
         let group = self.groups.get_mut(id).ok_or(ErrorCode::GroupIdNotFound)?;
-        let subscribed = if group.is_empty() {
-            Vec::new()
-        } else {
-            group.subscribed_topics().ok_or(ErrorCode::NonEmptyGroup)?
-        };
+        let subscribed = if group.is_empty() { Some(Vec::new()) } else { group.subscribed_topics() };
+        if subscribed.is_none() && group.classic.protocol_type().is_none_or(|name| &**name != CONSUMER) {
+            return Err(ErrorCode::NonEmptyGroup);
+        }
         let mut results = Vec::with_capacity(keys.len());
         for key in keys {
-            if subscribed.binary_search(&key.topic).is_ok() {
+            // Consumers whose subscriptions are unknown may read any topic.
+            if subscribed.as_ref().is_none_or(|topics| topics.binary_search(&key.topic).is_ok()) {
                 results.push(Err(ErrorCode::GroupSubscribedToTopic));
                 continue;
             }

@@ -66,6 +66,13 @@ pub(crate) fn read_assignment(mut bytes: &[u8]) -> Option<NamedPartitions> {
     read_partitions(&mut bytes)
 }
 
+/// Whether the assignor has added data of its own to an assignment.
+pub(crate) fn has_user_data(mut assignment: &[u8]) -> bool {
+    assignment.try_get_i16().is_ok()
+        && read_partitions(&mut assignment).is_some()
+        && assignment.try_get_i32().is_ok_and(|length| length > 0)
+}
+
 /// Encodes an assignment in version 0.
 pub(crate) fn write_assignment(assigned: &NamedPartitions) -> Bytes {
     let mut bytes = BytesMut::new();

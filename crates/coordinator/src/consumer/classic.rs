@@ -31,7 +31,11 @@ impl ConsumerGroup {
         if &*join.protocol_type != CONSUMER || !self.has_common_protocol(&join) {
             return Err(inconsistent());
         }
-        let subscription = Subscription::read(&first.metadata).ok_or_else(inconsistent)?;
+        let policy = step.settings.consumer.migration;
+        let is_member = join.member.as_ref().is_some_and(|id| self.members.contains_key(id));
+        if !is_member && !policy.upgrades() && !policy.downgrades() {
+            return Err(inconsistent());
+        }
         let id = match join.member.clone() {
             Some(id) => {
                 self.check_instance(&id, join.instance.as_ref()).map_err(refuse)?;
@@ -49,6 +53,7 @@ impl ConsumerGroup {
                 }
             },
         };
+        let subscription = Subscription::read(&first.metadata).ok_or_else(inconsistent)?;
         if !self.members.contains_key(&id) {
             self.check_capacity(step).map_err(|refusal| refuse(refusal.code))?;
         }

@@ -15,12 +15,15 @@ use crate::record::{
     AssignmentRecord, ClassicMember, ConsumerGroupRecord, ConsumerMember, GroupRecord, MemberRecord,
 };
 
+/// The members of these assignors work without the data that some client libraries add to their assignments.
+const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
+
 impl ConsumerGroup {
     /// Converts a classic group. Its members keep the generation as their epoch, and the partitions that the
     /// leader assigned last.
     ///
     /// # Errors
-    /// When its members are not consumers, or too many.
+    /// When its members are not consumers, depend on a custom assignor, or are too many.
     pub fn upgrade_from(step: &mut GroupStep, old: &ClassicGroup) -> Result<Self, Refusal> {
         let refuse = |why: &str| {
             let message = format!("the group has members of the classic protocol, and {why}");
@@ -49,6 +52,12 @@ impl ConsumerGroup {
         for (id, member) in old.members() {
             let subscription = member.protocols.first().and_then(|first| Subscription::read(&first.metadata));
             let Some(subscription) = subscription else { return refuse("their subscriptions can't be read") };
+            // The tasks of a Kafka Streams application, for example, are only in that data.
+            if consumer_protocol::has_user_data(&member.assignment)
+                && !member.protocols.iter().any(|it| STANDARD_ASSIGNORS.contains(&&*it.name))
+            {
+                return refuse("they use a custom assignor: switch them to a standard one first");
+            }
             let mut topics = subscription.topics;
             topics.sort_unstable();
             topics.dedup();

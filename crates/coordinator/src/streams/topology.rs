@@ -79,7 +79,12 @@ impl Topology {
             if let Some(name) = subtopology.inputs().find(|name| !inputs.insert(*name)) {
                 return Err(format!("topic {name} is read twice, but a group has one offset per partition"));
             }
-            if let Some(topic) = subtopology.repartition_sources.iter().find(|it| !sinks.contains(&it.name)) {
+            // Without a writer, its partition count cannot be derived.
+            if let Some(topic) = subtopology
+                .repartition_sources
+                .iter()
+                .find(|it| it.partitions == 0 && !sinks.contains(&it.name))
+            {
                 return Err(format!("no subtopology writes to repartition topic {}", topic.name));
             }
         }

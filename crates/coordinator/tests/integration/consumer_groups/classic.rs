@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use vltava_coordinator::{ConsumerHeartbeat, GroupState, MemberStatus, OffsetKey, Reply, Settings};
+use vltava_coordinator::{
+    ConsumerHeartbeat, GroupState, MemberStatus, Migration, OffsetKey, Reply, Settings,
+};
 use vltava_model::{ErrorCode, PartitionIndex};
 
 use super::fixture::{Fixture, group, heartbeat, joining, owning};
@@ -120,4 +122,32 @@ fn a_classic_member_that_changes_its_protocol_while_it_joins_still_expires() {
     assert!(matches!(fixture.reply(token), Reply::Join(Err(_))), "another request replaced it");
     fixture.wait(46);
     assert_eq!(fixture.state(), GroupState::Empty);
+}
+
+#[test]
+fn a_classic_member_cannot_join_a_consumer_group_if_migration_is_disabled() {
+    let mut settings = Settings::default();
+    settings.consumer.migration = Migration::Disabled;
+    let mut fixture = Fixture::with(settings, &[("t", 2)]);
+    fixture.heartbeat(joining("n", &["t"]));
+    let token = fixture.classic_join(None, &[]);
+    assert!(
+        matches!(fixture.reply(token), Reply::Join(Err(error)) if error.code == ErrorCode::InconsistentGroupProtocol)
+    );
+}
+
+#[test]
+fn a_group_whose_custom_assignor_sends_data_is_not_upgraded() {
+    for (assignor, user_data, is_upgraded) in
+        [("stream", "tasks", false), ("stream", "", true), ("sticky", "owned", true)]
+    {
+        let mut fixture =
+            Fixture::with(Settings { initial_delay: Duration::ZERO, ..Settings::default() }, &[("t", 1)]);
+        fixture.assignor = assignor;
+        fixture.user_data = user_data.as_bytes();
+        let token = fixture.classic_join(None, &[]);
+        let old = fixture.joined(token);
+        assert_eq!(fixture.sync(&old, &[0]), Ok(vec![0]));
+        assert_eq!(fixture.try_heartbeat(joining("n", &["t"])).is_ok(), is_upgraded, "{assignor}");
+    }
 }

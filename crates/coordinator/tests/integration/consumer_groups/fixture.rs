@@ -13,6 +13,9 @@ use vltava_model::{ErrorCode, Offset, PartitionIndex, Refusal, Time, TopicPartit
 use crate::common::{self, Topics, partition};
 
 pub struct Fixture {
+    /// The assignor of classic members, and what it adds to their assignments.
+    pub assignor: &'static str,
+    pub user_data: &'static [u8],
     settings: Arc<Settings>,
     pub topics: Topics,
     pub groups: Coordinator,
@@ -87,6 +90,8 @@ impl Fixture {
             replies: Vec::new(),
             members: 0,
             random: 0,
+            assignor: "range",
+            user_data: b"",
         };
         fixture.groups.set_cluster(Arc::new(fixture.topics.clone()));
         fixture
@@ -192,7 +197,10 @@ impl Fixture {
             session_timeout: Duration::from_secs(45),
             rebalance_timeout: Some(Duration::from_secs(60)),
             protocol_type: "consumer".into(),
-            protocols: vec![Protocol { name: "range".into(), metadata: common::subscription("t", owned) }],
+            protocols: vec![Protocol {
+                name: self.assignor.into(),
+                metadata: common::subscription("t", owned),
+            }],
             requires_member_id: false,
             supports_skip_assignment: false,
         };
@@ -213,13 +221,16 @@ impl Fixture {
     }
 
     pub fn sync(&mut self, joined: &JoinResult, partitions: &[u32]) -> Result<Vec<u32>, ErrorCode> {
+        let mut assignment = common::assignment("t", partitions).to_vec();
+        assignment.splice(assignment.len() - 4.., (self.user_data.len() as i32).to_be_bytes());
+        assignment.extend(self.user_data);
         let sync = Sync {
             member: joined.member.clone(),
             instance: None,
             generation: joined.generation,
             protocol_type: None,
             protocol: None,
-            assignments: vec![(joined.member.clone(), common::assignment("t", partitions))],
+            assignments: vec![(joined.member.clone(), assignment.into())],
         };
         self.execute(|groups, context, output| groups.sync(context, 1, &group(), sync, output));
         match self.reply(1) {
