@@ -68,7 +68,7 @@ async fn epoch_end(
     Ok(found.map_or((-1, -1), |found| (found.epoch.get() as i32, offset(found.end))))
 }
 
-/// Returns the idempotent producers that each partition has state for.
+/// Returns the idempotent producers of each partition that have not expired.
 pub async fn producers(context: &Context, request: DescribeProducersRequest) -> DescribeProducersResponse {
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
@@ -99,7 +99,7 @@ async fn active_producers(context: &Context, topic: &str, index: i32) -> Result<
 }
 
 fn producer_states(log: &vltava_commitlog::log::Log) -> Vec<ProducerState> {
-    log.producers().iter().map(producer_state).collect()
+    log.producers().iter().filter(|(_, state)| !log.has_expired(state)).map(producer_state).collect()
 }
 
 fn producer_state(

@@ -66,6 +66,8 @@ pub struct Log {
     /// The content of the epochs' file; `None` while another thread may be writing it.
     saved_epochs: Option<LeaderEpochs>,
     pub(super) producers: Producers,
+    /// Producers without an append after this time have expired.
+    producers_expired_ms: i64,
     /// Ended transactions whose markers may not be committed yet.
     pub(super) ended: VecDeque<EndedTransaction>,
     /// The offsets of the producer snapshots on disk, ascending.
@@ -112,6 +114,7 @@ impl Log {
             epochs: recovered.epochs,
             saved_epochs: Some(recovered.saved_epochs),
             producers: recovered.producers,
+            producers_expired_ms: i64::MIN,
             ended: VecDeque::new(),
             snapshots: recovered.snapshots,
             good_snapshot: recovered.good_snapshot,
@@ -196,7 +199,13 @@ impl Log {
 
     /// Forgets producers that were idle for longer than `expiration` and have no open transaction.
     pub fn expire_producers(&mut self, now_ms: i64, expiration: Duration) {
-        self.producers.expire(now_ms.saturating_sub(millis(expiration)));
+        self.producers_expired_ms = now_ms.saturating_sub(millis(expiration));
+        self.producers.expire(self.producers_expired_ms);
+    }
+
+    /// Whether a producer has expired, and is remembered only to recognize a late retry of its last batch.
+    pub fn has_expired(&self, producer: &super::ProducerState) -> bool {
+        producer.is_idle_since(self.producers_expired_ms)
     }
 
     /// The size of all segments.

@@ -312,7 +312,7 @@ impl Producers {
     pub fn expire(&mut self, oldest_ms: i64) {
         let mut idle = Vec::new();
         self.by_id.retain(|id, state| {
-            if state.last_append_ms > oldest_ms || state.open_from.is_some() {
+            if !state.is_idle_since(oldest_ms) {
                 return true;
             }
             // A producer with only a marker has no batch that it could retry.
@@ -388,6 +388,10 @@ fn last_of(pending: &[Batch], producer: ProducerId) -> Option<&BatchHeader> {
 }
 
 impl ProducerState {
+    pub(super) fn is_idle_since(&self, time_ms: i64) -> bool {
+        self.last_append_ms <= time_ms && self.open_from.is_none()
+    }
+
     fn new(epoch: ProducerEpoch) -> Self {
         Self { epoch, batches: RecentBatches::Empty, last_append_ms: 0, open_from: None, marker: None }
     }

@@ -94,10 +94,11 @@ impl Round {
     }
 
     pub async fn expire_producers(&mut self) -> Fallible<()> {
-        let earlier = self.quiet_producers().await?;
         if matches!(self.nodes.system, System::Vltava(_)) {
             self.run_short_lived_producers().await?;
         }
+        // The short-lived producers displace the quiet ones only when they have expired too.
+        let earlier = self.quiet_producers().await?;
         self.admin.call("configure BROKER * producer.id.expiration.ms=3000").await?;
         self.wait_until("the quiet producers are forgotten", async |round| {
             Ok(round.quiet_producers().await?.is_disjoint(&earlier))

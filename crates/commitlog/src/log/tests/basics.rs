@@ -605,7 +605,9 @@ fn producers_survive_truncation_restarts_and_a_moved_start() {
         RecoveryInput { recovery_point: Some(point), clean: true, now_ms: 1, ..RecoveryInput::default() };
     let mut log = open_with(&storage, small(), input);
     assert_eq!(log.producers().check(produce(0, 17).header()), duplicate);
+    assert!(log.producers().iter().any(|(_, producer)| !log.has_expired(producer)));
     log.expire_producers(7 + 86_400_000, std::time::Duration::from_secs(86_400));
+    assert!(log.producers().iter().all(|(_, producer)| log.has_expired(producer)));
     assert_eq!(log.producers().check(produce(0, 20).header()), ProducerCheck::Append, "only silent");
     let out_of_order = ProducerCheck::OutOfOrder { expected: Some(Sequence::new(20)) };
     assert_eq!(log.producers().check(produce(0, 17).header()), out_of_order);
