@@ -24,6 +24,7 @@ use vltava_proto::v1::diagnostics_server::DiagnosticsServer;
 use vltava_proto::v1::raft_server::RaftServer;
 use vltava_transport::{
     Connection, ConnectionLimits, LazyService, Listener, PeerInfo, PrefaceDeadline, WithEncodedMessages,
+    client_log,
 };
 
 use crate::raft::network::{KEEPALIVE, MAX_MESSAGE_BYTES};
@@ -41,11 +42,14 @@ const STREAMS_MAX: u32 = 1_000;
 const CONNECTIONS_MAX: usize = 4_096;
 /// The advice that is logged when the limit is reached.
 const LIMIT_ADVICE: &str = "each broker and controller needs a few: see which address has many";
+const KAFKA_CLIENT: &str = "controllers do not serve Kafka's protocol: use --bootstrap-server with a broker's \
+    address instead of --bootstrap-controller";
 
 /// A connection that can be aborted, so that a stream that a peer keeps open does not delay shutdown.
 struct AbortableConnection {
     connection: Connection,
     preface: PrefaceDeadline,
+    has_read: bool,
     disconnect: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
@@ -55,7 +59,12 @@ impl AbortableConnection {
             // A dropped sender means that the listener is gone, too.
             let _ = disconnect.wait_for(|disconnect| *disconnect).await;
         };
-        Self { connection, preface: PrefaceDeadline::start(), disconnect: Box::pin(disconnect) }
+        Self {
+            connection,
+            preface: PrefaceDeadline::start(),
+            has_read: false,
+            disconnect: Box::pin(disconnect),
+        }
     }
 
     fn poll_disconnect(&mut self, context: &mut Context<'_>) -> io::Result<()> {
@@ -76,8 +85,17 @@ impl AsyncRead for AbortableConnection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.poll_disconnect(context)?;
-        let Self { connection, preface, .. } = &mut *self;
-        preface.poll_read(connection, context, buffer)
+        let Self { connection, preface, has_read, .. } = &mut *self;
+        let before = buffer.filled().len();
+        let read = preface.poll_read(connection, context, buffer);
+        // A Kafka request begins with the highest byte of its length, and HTTP/2 with a letter.
+        if let Some(first) = buffer.filled().get(before)
+            && !std::mem::replace(has_read, true)
+            && *first == 0
+        {
+            client_log::refused(connection.connect_info().address(), &KAFKA_CLIENT);
+        }
+        read
     }
 }
 
