@@ -207,6 +207,7 @@ pub(super) fn check_value(view: &View, scope: ConfigScope, name: &str, value: &s
     let has_exponent = key.kind == configs::ConfigKind::Ratio && value.contains(['e', 'E']);
     if GATED_CONFIGS.iter().any(is_unreadable)
         || (name.starts_with("sasl.kerberos.") && view.image.level() < Level::KERBEROS_CONFIGS)
+        || (configs::kafka::GROUP_KEYS.contains(&key) && view.image.level() < Level::IGNORED_GROUP_CONFIGS)
         || ((is_limit || has_exponent) && view.image.level() < Level::DYNAMIC_LIMITS)
     {
         let value = if value.is_empty() { "an empty value" } else { value };

@@ -133,6 +133,8 @@ impl Level {
     pub const TOKEN_GROUPS: Self = Self(6);
     /// An identity provider's signing keys in a broker's log directory.
     pub const STORED_SIGNING_KEYS: Self = Self(6);
+    /// Kafka's group configs without an effect, which earlier releases could not delete.
+    pub const IGNORED_GROUP_CONFIGS: Self = Self(6);
 
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);

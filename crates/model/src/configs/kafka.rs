@@ -92,10 +92,35 @@ pub static BROKER_KEYS: &[&ConfigKey] = &[
     &broker("sasl.kerberos.ticket.renew.window.factor", ConfigKind::Ratio, "0.8"),
 ];
 
+const fn group(name: &'static str, kind: ConfigKind, default: &'static str, doc: &'static str) -> ConfigKey {
+    ConfigKey { topic_name: None, ..topic(name, kind, default, doc) }
+}
+
+const NO_WARM_UP: &str = "Has no effect: the assignor creates no warm-up tasks.";
+
+/// Group configs without effect.
+#[doc(hidden)]
+pub static GROUP_KEYS: &[&ConfigKey] = &[
+    &group("consumer.assignor.offload.enable", ConfigKind::Boolean, "true", MANAGED_BY_BROKER),
+    &group("share.assignment.interval.ms", integer(0, INT), "1000", MANAGED_BY_BROKER),
+    &group("share.assignor.offload.enable", ConfigKind::Boolean, "true", MANAGED_BY_BROKER),
+    &group("streams.acceptable.recovery.lag", integer(0, LONG), "10000", NO_WARM_UP),
+    &group(
+        "streams.assignor.name",
+        ConfigKind::Word(&["sticky"]),
+        "sticky",
+        "Has no effect: there is only one assignor.",
+    ),
+    &group("streams.assignor.offload.enable", ConfigKind::Boolean, "true", MANAGED_BY_BROKER),
+    &group("streams.num.warmup.replicas", integer(0, INT), "2", NO_WARM_UP),
+    &group("streams.task.offset.interval.ms", integer(1, INT), "60000", NO_WARM_UP),
+];
+
 /// Prefixes of unsupported configs, with the reason why they can be omitted.
 const UNSUPPORTED_PREFIXES: &[(ConfigScope, &str, &str)] = &[
     (ConfigScope::Topic, "confluent.", "only Confluent's brokers have it"),
     (ConfigScope::Topic, "redpanda.", "only Redpanda's brokers have it"),
+    (ConfigScope::Group, "streams.rack.aware.", "the assignor ignores client tags"),
 ];
 
 /// Why an unknown config can be omitted, if that is known.

@@ -384,7 +384,8 @@ fn keys(scope: ConfigScope) -> impl Iterator<Item = &'static ConfigKey> {
         table::OAUTH_KEYS,
         kafka::BROKER_KEYS,
     ];
-    static GROUP_TABLES: &[&[&ConfigKey]] = &[table::GROUP_KEYS, share::KEYS, streams::KEYS];
+    static GROUP_TABLES: &[&[&ConfigKey]] =
+        &[table::GROUP_KEYS, share::KEYS, streams::KEYS, kafka::GROUP_KEYS];
     let tables = match scope {
         ConfigScope::Topic => TOPIC_TABLES,
         ConfigScope::Broker => BROKER_TABLES,

@@ -18,7 +18,7 @@ struct DynamicSection {
     keys: &'static [&'static ConfigKey],
 }
 
-fn dynamic_sections() -> [DynamicSection; 8] {
+fn dynamic_sections() -> [DynamicSection; 9] {
     [
         DynamicSection {
             title: "Topic-only configs",
@@ -59,6 +59,12 @@ fn dynamic_sections() -> [DynamicSection; 8] {
                            property with the prefix `group.` sets the default.",
             target: "--group word-count",
             keys: streams::KEYS,
+        },
+        DynamicSection {
+            title: "Group configs without an effect",
+            introduction: "Kafka has these group configs, so they are accepted and listed.",
+            target: "--group word-count",
+            keys: vltava_model::configs::kafka::GROUP_KEYS,
         },
         DynamicSection {
             title: "Broker state",
