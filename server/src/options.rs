@@ -94,6 +94,7 @@ fn settings(config: &Config) -> ControllerSettings {
         decisions: decide::Settings {
             file: config.shared.clone(),
             is_native_config: !config.is_translated,
+            can_delete_topics: config.can_delete_topics,
             ..decide::Settings::default()
         },
         ..ControllerSettings::default()
@@ -136,6 +137,7 @@ pub fn broker(
         request_max_bytes,
         connections_idle_max,
         topic_metrics_max,
+        fetch_max_bytes,
         tail_bytes,
         // Used for the runtime in `server/mod.rs`.
         network_threads: _,
@@ -160,6 +162,8 @@ pub fn broker(
         queued_max_bytes: *queued_max_bytes,
         connections_idle_max: *connections_idle_max,
         topic_metrics_max: *topic_metrics_max,
+        fetch_max_bytes: *fetch_max_bytes,
+        can_delete_topics: config.can_delete_topics,
         mirror_sources: mirror_sources_dir.clone().map(MirrorSources::Directory),
         max_batch_bytes: MAX_BATCH_BYTES.min(*request_max_bytes),
         replica_window_bytes: *replica_fetch_response_max_bytes,

@@ -118,6 +118,10 @@ pub struct BrokerOptions {
     pub mirror_sources: Option<MirrorSources>,
     /// `metrics.topics.max`: how many topics have metrics of their own.
     pub topic_metrics_max: usize,
+    /// `fetch.max.bytes`.
+    pub fetch_max_bytes: usize,
+    /// `delete.topic.enable`.
+    pub can_delete_topics: bool,
     /// A log directory refuses appends below this much free space.
     pub min_free_bytes: u64,
     /// The tail cache of all partitions, from which caught-up readers are served, in bytes.

@@ -174,7 +174,7 @@ async fn read(
         min_bytes: request.min_bytes.max(0) as usize,
         // The cast saturates.
         max_bytes: (request.max_bytes.max(0) as usize)
-            .min(MAX_BYTES)
+            .min(context.state.options.fetch_max_bytes.min(MAX_BYTES))
             .min(burst.map_or(MAX_BYTES, |most| most as usize)),
         deadline: Instant::now() + wait,
     };

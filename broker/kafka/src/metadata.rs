@@ -15,7 +15,8 @@ use vltava_kafka::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use vltava_kafka::messages::{fetch_response, produce_response};
-use vltava_metadata::{BrokerImage, BrokerState, Image, PartitionImage, TopicImage};
+use vltava_metadata::{BrokerImage, BrokerState, ConfigTarget, Image, PartitionImage, TopicImage};
+use vltava_model::configs::{ConfigKey, table};
 use vltava_model::{ErrorCode, NodeId, PartitionIndex, Refusal, TopicId, topic_name};
 use vltava_proto::v1::{self, CreateTopicsRequest, NewTopic};
 use vltava_transport::client_log;
@@ -141,8 +142,18 @@ async fn create_missing(context: &Context, requested: &[MetadataRequestTopic]) -
             // The clients of a topic that was deleted by mistake would take its name at once.
             && !image.deleted_topics_named(name).any(|(_, deletion)| deletion.holds_name(state.clock.now_ms()))
     });
-    let mut topics: Vec<_> =
-        missing.map(|name| NewTopic { name: name.to_owned(), ..NewTopic::default() }).collect();
+    // As in Kafka, this broker's file applies, because separate controllers often lack these properties.
+    let own = |key: &ConfigKey| {
+        let is_dynamic = image.configs().value(&ConfigTarget::Cluster, key.name()).is_some();
+        file(key.name()).filter(|_| !is_dynamic).and_then(|count| count.parse().ok()).unwrap_or_default()
+    };
+    let topics = missing.map(|name| NewTopic {
+        name: name.to_owned(),
+        partition_count: own(&table::NUM_PARTITIONS),
+        replication_factor: own(&table::DEFAULT_REPLICATION_FACTOR),
+        ..NewTopic::default()
+    });
+    let mut topics: Vec<_> = topics.collect();
     if !topics.is_empty() {
         let mirrors = TopicFilter::reserved(&image);
         topics.retain(|topic| !mirrors.iter().any(|mirror| mirror.matches(&topic.name)));

@@ -88,6 +88,8 @@ pub fn options(storage: &MemoryStorage) -> BrokerOptions {
         tiering: None,
         cleaner_buffer_bytes: 1 << 20,
         topic_metrics_max: 10,
+        fetch_max_bytes: 64 << 20,
+        can_delete_topics: true,
         mirror_sources: None,
         min_free_bytes: 0,
         tail_bytes: 64 << 20,

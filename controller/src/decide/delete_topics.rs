@@ -64,8 +64,11 @@ fn find_by_id<'a>(view: &View<'a>, id: &[u8]) -> (String, Result<&'a TopicImage,
     }
 }
 
-/// Deletes topics by name or id; each succeeds or fails by itself, and the request as a whole never fails.
+/// Deletes topics by name or id; each succeeds or fails by itself, unless deletion is disabled.
 pub fn decide(view: &View, request: &DeleteTopicsRequest) -> Result<Decision<DeleteTopicsResponse>, Refusal> {
+    if !view.settings.can_delete_topics {
+        return Err(Refusal::deletion_disabled());
+    }
     let mut taken = BTreeSet::new();
     let mut exclusions = MirrorExclusions::default();
     let by_name = request.names.iter().map(|name| (name.clone(), find_by_name(view, name)));

@@ -24,6 +24,8 @@ pub struct Settings {
     pub file: BTreeMap<String, String>,
     /// Whether that file was written for this product. One that was written for Kafka keeps Kafka's defaults.
     pub is_native_config: bool,
+    /// `delete.topic.enable`.
+    pub can_delete_topics: bool,
     /// How many partitions one request may create.
     pub max_partitions_per_request: u32,
     /// How many leaderships one round of rebalancing may move.
@@ -37,6 +39,7 @@ impl Default for Settings {
         Self {
             file: BTreeMap::new(),
             is_native_config: false,
+            can_delete_topics: true,
             max_partitions_per_request: 10_000,
             max_leader_moves: 1_000,
             producer_id_block: 1_000,

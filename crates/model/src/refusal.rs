@@ -39,6 +39,13 @@ impl Refusal {
         Self::new(ErrorCode::InvalidTopicException, what)
     }
 
+    /// The refusal of a whole DeleteTopics request with `delete.topic.enable=false`.
+    #[doc(hidden)]
+    pub fn deletion_disabled() -> Self {
+        let message = "topic deletion is disabled: remove delete.topic.enable=false from the nodes' config files, and restart them";
+        Self::new(ErrorCode::PolicyViolation, message)
+    }
+
     /// The error for an unknown topic. It begins like Kafka's message, which scripts search for.
     pub fn unknown_topic(name: &str) -> Self {
         let what = format!("This server does not host this topic-partition: topic {name} does not exist");

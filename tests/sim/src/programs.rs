@@ -337,6 +337,8 @@ fn run_broker(
             cleaner_buffer_bytes: 1 << 20,
             index_cache_bytes: settings.index_cache_bytes,
             topic_metrics_max: 100,
+            fetch_max_bytes: 64 << 20,
+            can_delete_topics: true,
             mirror_sources: Some(crate::mirror::sources()),
             min_free_bytes: 0,
             tail_bytes: settings.tail_bytes,

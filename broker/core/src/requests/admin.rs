@@ -119,7 +119,7 @@ fn random_topic_id(_: &v1::NewTopic) -> bytes::Bytes {
 }
 
 /// `Create` on the cluster allows any topic name.
-fn authorise_create(caller: &Caller, name: &str) -> Result<(), Refusal> {
+pub fn authorise_create(caller: &Caller, name: &str) -> Result<(), Refusal> {
     let all = may(caller, Operation::Create, &Resource::Cluster);
     authorise(caller, Operation::Create, &if all { Resource::Cluster } else { Resource::Topic(name) })
 }
@@ -155,9 +155,14 @@ pub async fn delete_topics(
     caller: &Caller,
     mut request: v1::DeleteTopicsRequest,
 ) -> Result<v1::DeleteTopicsResponse, Refusal> {
+    if !state.options.can_delete_topics {
+        return Err(Refusal::deletion_disabled());
+    }
     let mut refused = remove_refused(&mut request.names, |name| {
         let refusal = authorise(caller, Operation::Delete, &Resource::Topic(name)).err()?;
-        Some(failed_topic(name, refusal))
+        let is_missing = state.image().topic_named(name).is_none()
+            && may(caller, Operation::Describe, &Resource::Topic(name));
+        Some(failed_topic(name, if is_missing { Refusal::unknown_topic(name) } else { refusal }))
     });
     let mut image = state.image();
     let mut ids = request.topic_ids.iter().filter_map(|id| TopicId::from_slice(id));

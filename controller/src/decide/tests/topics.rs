@@ -331,3 +331,13 @@ fn a_protected_topic_stays_until_that_is_lifted() {
     cluster.commit(decision);
     assert!(cluster.image.topic(id).is_none());
 }
+
+#[test]
+fn a_controller_with_deletion_disabled_deletes_no_topic() {
+    let mut cluster = Cluster::of(&[1]);
+    cluster.topic("orders", &[&[1]], &[]);
+    cluster.settings.can_delete_topics = false;
+    let request = DeleteTopicsRequest { names: vec!["orders".into()], ..Default::default() };
+    let refusal = delete_topics::decide(&cluster.view(), &request).err().unwrap();
+    assert!(refusal.message.contains("delete.topic.enable"), "{refusal}");
+}

@@ -245,6 +245,7 @@ impl ConfigBuilder {
         let explicit = explicit.collect();
         let mut config = Config {
             is_translated: false,
+            can_delete_topics: self.boolean("delete.topic.enable") != Some(false),
             loopback_listeners: Vec::new(),
             node_id,
             roles,
@@ -396,6 +397,7 @@ impl ConfigBuilder {
             connections_idle_max: self.millis("connections.max.idle.ms"),
             connections_max: self.connections_max(),
             topic_metrics_max: self.count("metrics.topics.max"),
+            fetch_max_bytes: self.count("fetch.max.bytes"),
         }
     }
 

@@ -167,7 +167,6 @@ const REPLACEMENTS: &[(&str, Replacement)] = &[
     ("metrics.sample.window.ms", METRICS),
     ("kafka.metrics.*", METRICS),
     ("auto.include.jmx.reporter", METRICS),
-    ("delete.topic.enable", Nothing("topics can always be deleted")),
     ("inter.broker.protocol.version", Nothing("nodes negotiate their protocol version")),
     ("log.message.format.version", Nothing("records are stored in Kafka's format 2")),
     ("log.message.downconversion.enable", Nothing("records are stored in Kafka's format 2")),

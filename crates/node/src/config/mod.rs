@@ -119,6 +119,8 @@ pub struct Config {
     pub origin: String,
     /// Whether it was translated from a configuration for Kafka.
     pub is_translated: bool,
+    /// `delete.topic.enable`.
+    pub can_delete_topics: bool,
     /// The listeners that a translation has supplied in a container. Commands in it reach them at 127.0.0.1 too.
     pub loopback_listeners: Vec<ListenerName>,
     pub node_id: NodeId,
@@ -248,6 +250,8 @@ pub struct LimitsConfig {
     pub tail_bytes: usize,
     /// `metrics.topics.max`.
     pub topic_metrics_max: usize,
+    /// `fetch.max.bytes`.
+    pub fetch_max_bytes: usize,
 }
 
 impl Config {

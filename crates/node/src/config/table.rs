@@ -253,6 +253,9 @@ const PROPERTIES: &[Property] = &[
     property("metadata.log.max.records.between.snapshots", Controllers, integer(100, 100_000_000), Value("10000"), "10000",
         "The number of metadata records after which a controller takes a snapshot and deletes the log before it. A cluster with more than four times as many partitions can wait for one record per four partitions, because its snapshots are expensive."),
 
+    property("delete.topic.enable", Security, PropertyKind::Boolean, Value("true"), "false",
+        "Whether clients can delete topics. Set it on all nodes: a deletion is refused if it is false on the broker that receives the \
+         request, or on the active controller."),
     property("controlled.shutdown.timeout.ms", Brokers, millis(0, HOUR_MS), Value("20000"), "\"20s\"",
         "The maximum time that a graceful shutdown waits for leadership to move to other brokers."),
 
@@ -261,7 +264,7 @@ const PROPERTIES: &[Property] = &[
     property("replica.selector.class", Replication, PropertyKind::Word(&["RackAwareReplicaSelector", "org.apache.kafka.common.replica.RackAwareReplicaSelector", "LeaderSelector"]), Value("RackAwareReplicaSelector"), "\"LeaderSelector\"",
         "Which replica serves a consumer that sets `client.rack`. By default it is an in-sync replica in that rack. With `LeaderSelector`, this broker neither redirects consumers nor serves them as a follower."),
 
-    property("group.min.session.timeout.ms", Groups, millis(1, i32::MAX as i64), Value("6000"), "\"6s\"",
+    property("group.min.session.timeout.ms", Groups, millis(0, i32::MAX as i64), Value("6000"), "\"6s\"",
         "The minimum session timeout that a classic consumer can request."),
     property("group.max.session.timeout.ms", Groups, millis(1, i32::MAX as i64), Value("1800000"), "\"30m\"",
         "The maximum session timeout that a classic consumer can request."),
@@ -363,6 +366,8 @@ const PROPERTIES: &[Property] = &[
         "The memory budget for in-flight Kafka requests. When it is exhausted, requests wait, except for a small request that is the only one on its connection. Fetch responses have a second budget of this size and shrink when it is exhausted; gRPC produce requests have a third, the `PubSub` and `Queue` services a fourth, gRPC streams that clients leave unread a fifth, and gRPC receive windows share half as much. The default is capped at 1/8 of the memory of the machine, container or service."),
     property("socket.request.max.bytes", Limits, bytes(1 << 20, GIB), Value("104857600"), "\"100MiB\"",
         "The maximum size of a request. It also limits record batches regardless of `max.message.bytes`, and no batch can exceed 64 MiB. On a node with less than 800 MiB of memory, the default is 1/8 of the memory, but always more than `message.max.bytes`."),
+    property("fetch.max.bytes", Limits, bytes(1024, 64 << 20), Value("67108864"), "\"16MiB\"",
+        "The most record bytes in a response to a Kafka consumer's fetch, whatever the consumer allows. The first batch can be larger."),
     property("connections.max.idle.ms", Limits, millis(1000, i64::MAX), Value("600000"), "\"10m\"",
         "The time after which an idle Kafka connection without pending requests is closed."),
     property("metrics.topics.max", Limits, integer(0, 100_000), Value("1000"), "5000",

@@ -10,6 +10,7 @@
 //! | `node_security` | the protection of the listeners that Kafka lacks |
 //! | `users` | SASL mechanisms, and users from JAAS |
 //! | `restrictions` | restrictions that cannot be honoured, and so prevent the start |
+//! | `ranges` | tuning values outside this node's ranges |
 //! | `values` | Kafka's other names and units, and the properties without an effect |
 
 mod bitnami;
@@ -17,6 +18,7 @@ mod draft;
 mod images;
 mod node_security;
 mod oauth;
+mod ranges;
 mod restrictions;
 mod syntax;
 #[cfg(test)]
@@ -145,10 +147,11 @@ impl KafkaSetup<'_> {
                 None
             }
         };
-        let properties = values::convert(&mut draft, &self.working_dir);
+        let mut properties = values::convert(&mut draft, &self.working_dir);
         if !draft.errors.is_empty() {
             return Err(ConfigErrors(draft.errors));
         }
+        self.drop_conflicting_bounds(&mut properties, &mut draft.warnings);
         let mut config = self.build(&properties)?;
         config.is_translated = true;
         // These refuse only a node without data.
@@ -183,6 +186,20 @@ impl KafkaSetup<'_> {
             draft.insert(name, value, Source::Override);
         }
         Ok(draft)
+    }
+
+    /// A bound that replaces a value must not prevent a start that would succeed with the default.
+    fn drop_conflicting_bounds(&self, properties: &mut Vec<TranslatedProperty>, warnings: &mut Vec<String>) {
+        if properties.iter().any(|it| it.replaces.is_some()) && self.build(properties).is_err() {
+            let bounds: Vec<_> = properties.extract_if(.., |it| it.replaces.is_some()).collect();
+            for bound in bounds {
+                properties.push(bound);
+                if self.build(properties).is_err() {
+                    warnings.extend(properties.pop().and_then(|it| it.range_warning(false)));
+                }
+            }
+        }
+        warnings.extend(properties.iter().filter_map(|it| it.range_warning(true)));
     }
 
     fn build(&self, properties: &[TranslatedProperty]) -> Result<Config, ConfigErrors> {

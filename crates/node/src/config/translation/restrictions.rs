@@ -31,10 +31,6 @@ fn is_kafkas_class(value: &str) -> bool {
     value.starts_with("org.apache.kafka.")
 }
 
-fn is_true(value: &str) -> bool {
-    value.eq_ignore_ascii_case("true")
-}
-
 fn is_false(value: &str) -> bool {
     value.eq_ignore_ascii_case("false")
 }
@@ -57,8 +53,6 @@ const RESTRICTIONS: &[Restriction] = &[
     restriction("delegation.token.master.key", never, "there are no delegation tokens", "give applications their own users"),
     restriction("max.connections.per.ip.overrides", never,
         "all addresses have the same connection limit", "set `max.connections.per.ip`, or use a firewall"),
-    restriction("delete.topic.enable", is_true,
-        "deletion cannot be switched off for all topics", "set the topic config `delete.protection`, or use ACLs"),
     restriction("zookeeper.metadata.migration.enable", is_false,
         "metadata cannot be taken from ZooKeeper", "copy the cluster with a mirror (docs/operating/migrate.md)"),
 ];

@@ -234,7 +234,6 @@ fn what_affects_security_durability_or_identity_is_never_ignored() {
             "no Java classes",
         ),
         ("authorizer.class.name=com.example.Ranger", "authorizer.class.name"),
-        ("delete.topic.enable=false", "delete.protection"),
         ("config.providers=file\nssl.key.password=${file:a:b}", "config provider"),
         ("min.insync.replicas=many", "min.insync.replicas"),
         ("log.retention.hours=soon", "log.retention.hours"),
@@ -553,4 +552,36 @@ fn the_truststore_of_an_identity_provider_is_taken_from_the_jaas_options() {
     assert_eq!(tokens.web.truststore, Some(vltava_transport::Pem::File("/id.pem".into())));
     let warnings = config.warnings.join("\n");
     assert!(warnings.contains("ignored: clientSecret") && !warnings.contains("hunter2"), "{warnings}");
+}
+
+#[test]
+fn a_tuning_value_moves_to_the_bound_that_is_closest_to_its_meaning_in_kafka() {
+    for [name, value, expected] in [
+        ["group.streams.session.timeout.ms", "501", "1000"],
+        ["remote.log.manager.task.interval.ms", "30000", "4000"],
+        ["group.min.session.timeout.ms", "-1", "0"],
+        ["log.cleaner.backoff.ms", "0", "100"],
+        ["connections.max.idle.ms", "-1", "9223372036854775807"],
+        ["group.max.size", "-1", "2147483647"],
+        ["queued.max.request.bytes", "-1", "536870912"],
+    ] {
+        let config = file(&format!("{KRAFT}{name}={value}"));
+        assert_eq!(effective(&config)[name], expected, "{name}");
+        assert!(config.warnings.iter().any(|it| it.starts_with(name)), "{:?}", config.warnings);
+    }
+    assert!(file(&format!("{KRAFT}group.min.session.timeout.ms=0")).groups.session_timeout.min.is_zero());
+}
+
+#[test]
+fn a_bound_that_conflicts_with_other_settings_does_not_prevent_the_start() {
+    let config = file(&format!("{KRAFT}group.streams.num.standby.replicas=20\ngroup.share.max.size=5000"));
+    assert_eq!(config.groups.streams_standby_replicas, 0);
+    assert_eq!(config.groups.share_size_max, 1000);
+    assert!(config.warnings.iter().any(|it| it.contains("10 conflicts")), "{:?}", config.warnings);
+}
+
+#[test]
+fn topic_deletion_can_be_disabled() {
+    assert!(file(KRAFT).can_delete_topics);
+    assert!(!file(&format!("{KRAFT}delete.topic.enable=False")).can_delete_topics);
 }

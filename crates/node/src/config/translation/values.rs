@@ -6,10 +6,11 @@ use vltava_model::ClusterId;
 use vltava_model::configs::in_millis;
 
 use super::draft::{Draft, Entry, Source};
+use super::ranges::{is_tuning, nearest_bound};
 use super::{DEFAULT_LOG_DIR, syntax};
 use crate::config::build::{resolve, without_secret};
 use crate::config::error::ValueError;
-use crate::config::property::{Property, PropertyGroup, PropertyKind, Value};
+use crate::config::property::{Property, PropertyKind, Value};
 use crate::config::variables::in_other_unit;
 use crate::config::{ListenerName, Setting, names, table};
 
@@ -31,9 +32,21 @@ pub(super) struct TranslatedProperty {
     pub name: &'static str,
     pub setting: Setting,
     pub source: Source,
+    /// The original value, if it was out of range and a bound replaces it.
+    pub replaces: Option<String>,
 }
 
 impl TranslatedProperty {
+    /// The warning about a value that was out of range.
+    pub fn range_warning(&self, is_applied: bool) -> Option<String> {
+        let bound = toml_value(&self.setting);
+        let result = match is_applied {
+            true => format!("so {bound} applies"),
+            false => format!("and has no effect, because {bound} conflicts with other settings"),
+        };
+        Some(format!("{}={} is out of range, {result}", self.name, self.replaces.as_ref()?))
+    }
+
     pub fn to_toml(&self) -> String {
         // TOML would read `max.connections.per.ip` as a key within `max.connections`.
         let is_prefix =
@@ -108,8 +121,22 @@ pub(super) fn convert(draft: &mut Draft, working_dir: &Path) -> Vec<TranslatedPr
             continue;
         };
         match typed(property.kind, &entry.value, working_dir) {
-            Ok(setting) => {
-                properties.push(TranslatedProperty { name: property.name, setting, source: entry.source })
+            Ok(setting) => properties.push(TranslatedProperty {
+                name: property.name,
+                setting,
+                source: entry.source,
+                replaces: None,
+            }),
+            Err(_)
+                if is_tuning(property)
+                    && let Some(bound) = nearest_bound(property, entry.text()) =>
+            {
+                properties.push(TranslatedProperty {
+                    name: property.name,
+                    setting: Setting::Integer(bound),
+                    replaces: Some(entry.text().to_owned()),
+                    source: entry.source,
+                });
             }
             Err(error) if is_tuning(property) => {
                 draft.warnings.push(format!("{shown} has no effect, because its value {}", error.problem));
@@ -155,24 +182,6 @@ fn listener_names(draft: &Draft) -> Vec<ListenerName> {
         _ => None,
     };
     listeners.iter().filter_map(name).collect()
-}
-
-/// Whether the default can replace a value that only Kafka accepts, without a risk to data or security.
-fn is_tuning(property: &Property) -> bool {
-    use PropertyGroup::{Brokers, Controllers, Limits, Replication};
-    let has_prefix = |prefixes: &[&str]| prefixes.iter().any(|prefix| property.name.starts_with(prefix));
-    match property.group {
-        Limits => !has_prefix(&["max.connections", "producer.id."]),
-        Brokers | Controllers | Replication => true,
-        _ if property.name.ends_with(".segment.bytes") => true,
-        _ => has_prefix(&[
-            "group.",
-            "log.cleaner.io.",
-            "log.cleaner.dedupe.",
-            "log.cleaner.backoff.",
-            "log.index.",
-        ]),
-    }
 }
 
 /// Kafka's values are all text, and the case of words does not matter.
