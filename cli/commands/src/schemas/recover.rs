@@ -16,7 +16,7 @@ Examples:
   vltava schemas recover _schemas-surplus-5f3a09c1 --primary-server west1:7092
 
 Run it on a former primary when `vltava mirror resync` advises it. The versions arrive soft-deleted: records with their ids \
-can be decoded, and no subject gets another latest version. Repeating the command changes nothing.")]
+can be decoded, and no subject gets another latest version. Repeating the command adds no schema twice.")]
 pub struct RecoverArgs {
     /// The topic in this cluster that has the registry's records
     topic: String,
