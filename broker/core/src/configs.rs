@@ -225,8 +225,10 @@ fn layers(
         ConfigTarget::Topic(_) => Some(options.node_id),
         ConfigTarget::Cluster => None,
         ConfigTarget::ClientMetrics(_) => {
-            add(name, set(target, name), ConfigSource::ClientMetrics);
-            add(name, Some(key.default.to_owned()), ConfigSource::Default);
+            match set(target, name) {
+                None => add(name, Some(key.default.to_owned()), ConfigSource::Default),
+                value => add(name, value, ConfigSource::ClientMetrics),
+            }
             return layers;
         }
         ConfigTarget::Group(_) => {

@@ -54,6 +54,7 @@ macro_rules! with_apis {
             DescribeUserScramCredentials => users::describe,
             AlterUserScramCredentials => users::alter,
             DescribeQuorum => quorum::describe,
+            UpdateFeatures => feature_updates::handle,
             DescribeCluster => cluster::describe,
             DescribeProducers => replicas::producers,
             UnregisterBroker => cluster::unregister_broker,
@@ -83,8 +84,7 @@ macro_rules! with_apis {
 /// do not compile until they cover a newly supported API.
 macro_rules! unsupported_request {
     () => {
-        Request::UpdateFeatures(_)
-            | Request::AddRaftVoter(_)
+        Request::AddRaftVoter(_)
             | Request::RemoveRaftVoter(_)
             | Request::InitializeShareGroupState(_)
             | Request::ReadShareGroupState(_)

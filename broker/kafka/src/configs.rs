@@ -1,6 +1,6 @@
 //! Describes and alters the configs of topics, brokers, groups and client metrics, under Kafka's names.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use vltava_broker_core::configs::{self as broker_configs, EffectiveConfig};
@@ -19,7 +19,7 @@ use vltava_kafka::messages::list_config_resources_request::ListConfigResourcesRe
 use vltava_kafka::messages::list_config_resources_response::{ConfigResource, ListConfigResourcesResponse};
 use vltava_metadata::ConfigTarget;
 use vltava_model::configs::{self, ConfigKind, ConfigScope};
-use vltava_model::{ErrorCode, NodeId, Refusal};
+use vltava_model::{ErrorCode, NodeId, Refusal, topic_name};
 use vltava_node::config::PropertyKind;
 use vltava_proto::v1::{self, ConfigSource};
 
@@ -119,6 +119,9 @@ fn check_visible(context: &Context, target: &ConfigTarget) -> Result<(), Refusal
     let operation = Operation::DescribeConfigs;
     match target {
         ConfigTarget::Topic(name) => {
+            authorise(caller, operation, &Resource::Topic(name))?;
+            topic_name::validate(name)
+                .map_err(|error| Refusal::new(ErrorCode::InvalidTopicException, error.to_string()))?;
             let image = context.state.image();
             target::topic(&context.state, &image, caller, operation, TopicRef::named(name)).map(drop)
         }
@@ -170,6 +173,11 @@ fn effective(
     }
     let image = state.image();
     let mut configs = broker_configs::effective(&image, &state.options, &target);
+    // Cruise Control waits until a throttle that it has deleted is absent.
+    configs.retain(|config| {
+        let is_throttle = configs::table::COPY_KEYS.iter().any(|key| key.name() == config.name);
+        !is_throttle || config.active_layer().source != ConfigSource::Default
+    });
     // As in Kafka, an empty list asks for all configs, too.
     if let Some(names) = requested.configuration_keys.as_ref().filter(|names| !names.is_empty()) {
         configs.retain(|config| names.iter().any(|name| name == config.name));
@@ -211,6 +219,14 @@ struct ConfigChanges {
     clear: Vec<String>,
 }
 
+/// Of two changes to one config, only the last would take effect.
+fn check_distinct<'a>(mut names: impl Iterator<Item = &'a String>) -> Result<(), Refusal> {
+    let mut seen = HashSet::new();
+    let duplicate = names.find(|name| !seen.insert(*name));
+    duplicate
+        .map_or(Ok(()), |name| Err(invalid(format!("the request changes config {name:.100} more than once"))))
+}
+
 async fn apply(
     context: &Context,
     target: ConfigTarget,
@@ -229,10 +245,10 @@ pub async fn alter(context: &Context, request: AlterConfigsRequest) -> AlterConf
     for requested in request.resources {
         let altered = async {
             let target = resource(requested.resource_type, &requested.resource_name)?;
+            check_distinct(requested.configs.iter().map(|config| &config.name))?;
             let mut change = ConfigChanges::default();
             for config in requested.configs {
-                let null =
-                    || Refusal::new(ErrorCode::InvalidConfig, format!("config {} has no value", config.name));
+                let null = || invalid(format!("config {} has no value", config.name));
                 change.set.insert(config.name.clone(), config.value.ok_or_else(null)?);
             }
             let image = context.state.image();
@@ -275,6 +291,7 @@ pub async fn alter_incrementally(
                 );
             }
             let target = resource(requested.resource_type, &requested.resource_name)?;
+            check_distinct(requested.configs.iter().map(|config| &config.name))?;
             let mut change = ConfigChanges::default();
             for config in requested.configs {
                 match (config.config_operation, config.value) {
@@ -289,10 +306,7 @@ pub async fn alter_incrementally(
                         &mut change,
                         (config.name, value, config.config_operation),
                     )?,
-                    (0..=3, None) => {
-                        let message = format!("config {} has no value", config.name);
-                        return Err(Refusal::new(ErrorCode::InvalidConfig, message));
-                    }
+                    (0..=3, None) => return Err(invalid(format!("config {} has no value", config.name))),
                     (other, _) => {
                         let message = format!("operation {other} on config {} is unknown", config.name);
                         return Err(Refusal::new(ErrorCode::InvalidRequest, message));

@@ -11,8 +11,9 @@ use super::groups::{
 use super::throttle::timed;
 use super::transactions::{admin as transactions, producers};
 use super::{
-    acls, authentication, cluster, configs, delegation_tokens, fetch, log_dir_moves, metadata, mirror_export,
-    offsets, quorum, quotas, reassignments, replicas, share, telemetry, topics, users, versions,
+    acls, authentication, cluster, configs, delegation_tokens, feature_updates, fetch, log_dir_moves,
+    metadata, mirror_export, offsets, quorum, quotas, reassignments, replicas, share, telemetry, topics,
+    users, versions,
 };
 
 /// Runs a handler when it is the request's turn, and encodes its response.

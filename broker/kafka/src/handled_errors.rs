@@ -220,10 +220,11 @@ fn controller_errors(key: ApiKey) -> RetriableErrors {
         | ApiKey::AlterUserScramCredentials => {
             (&[NotController, RequestTimedOut, UnknownTopicOrPartition], NotController)
         }
+        ApiKey::UpdateFeatures => (&[ErrorCode::InvalidUpdateVersion, RequestTimedOut], RequestTimedOut),
         // Nothing is retried while a connection is being set up.
         ApiKey::ApiVersions | ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => (&[], UnknownServerError),
         ApiKey::AlterReplicaLogDirs | ApiKey::DescribeLogDirs => {
-            (&[RequestTimedOut, KafkaStorageError], RequestTimedOut)
+            (&[RequestTimedOut, KafkaStorageError, UnknownTopicOrPartition], RequestTimedOut)
         }
         // Clients report every error of these APIs. This one says that a retry may help.
         _ => (&[RequestTimedOut, UnknownTopicOrPartition, BrokerIdNotRegistered], RequestTimedOut),
@@ -269,6 +270,9 @@ fn code_in_version(key: ApiKey, version: i16, code: ErrorCode) -> ErrorCode {
         (ListOffsets, ..5, OffsetNotAvailable) | (Metadata, ..6, ListenerNotFound) => LeaderNotAvailable,
         // For transactions, all clients handle the classic protocol's code, so every version gets that.
         (OffsetCommit, ..9, StaleMemberEpoch) | (TxnOffsetCommit, _, StaleMemberEpoch) => IllegalGeneration,
+        (ApiKey::ConsumerGroupHeartbeat, _, ErrorCode::InconsistentGroupProtocol) => {
+            ErrorCode::GroupIdNotFound
+        }
         _ => code,
     }
 }

@@ -50,6 +50,9 @@ pub fn are_known(image: &Image, caller: &Caller, request: &Request) -> bool {
         Request::OffsetForLeaderEpoch(request) => request.topics.iter().all(|topic| {
             topic.partitions.iter().all(|partition| is_named(&topic.topic, partition.partition))
         }),
+        Request::OffsetDelete(request) => request.topics.iter().all(|topic| {
+            topic.partitions.iter().all(|partition| is_named(&topic.name, partition.partition_index))
+        }),
         Request::DeleteRecords(request) => request.topics.iter().all(|topic| {
             topic.partitions.iter().all(|partition| is_named(&topic.name, partition.partition_index))
         }),
@@ -108,13 +111,13 @@ pub fn are_known(image: &Image, caller: &Caller, request: &Request) -> bool {
         | Request::DescribeDelegationToken(_)
         | Request::SaslAuthenticate(_)
         | Request::DeleteGroups(_)
-        | Request::OffsetDelete(_)
         | Request::DescribeClientQuotas(_)
         | Request::AlterClientQuotas(_)
         | Request::DescribeUserScramCredentials(_)
         | Request::AlterUserScramCredentials(_)
         | Request::DescribeQuorum(_)
         | Request::DescribeCluster(_)
+        | Request::UpdateFeatures(_)
         | Request::UnregisterBroker(_)
         | Request::DescribeTransactions(_)
         | Request::ListTransactions(_)

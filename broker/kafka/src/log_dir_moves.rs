@@ -1,5 +1,7 @@
 //! AlterReplicaLogDirs.
 
+use std::collections::BTreeMap;
+
 use vltava_broker_core::requests::log_dir_moves::{self, LogDirMoveError};
 use vltava_broker_core::requests::{Operation, Resource, authorise};
 use vltava_kafka::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
@@ -20,7 +22,7 @@ pub async fn alter(context: &Context, request: AlterReplicaLogDirsRequest) -> Al
         // The client may have just reassigned these partitions through another broker.
         context.state.read_index.catch_up_once().await;
     }
-    let mut results = Vec::new();
+    let mut by_topic: BTreeMap<String, Vec<_>> = BTreeMap::new();
     for dir in request.dirs {
         for topic in dir.topics {
             let codes = match &authorised {
@@ -30,12 +32,13 @@ pub async fn alter(context: &Context, request: AlterReplicaLogDirsRequest) -> Al
             let partitions = topic.partitions.into_iter().zip(codes).map(|(partition_index, error_code)| {
                 AlterReplicaLogDirPartitionResult { partition_index, error_code }
             });
-            results.push(AlterReplicaLogDirTopicResult {
-                topic_name: topic.name,
-                partitions: partitions.collect(),
-            });
+            by_topic.entry(topic.name).or_default().extend(partitions);
         }
     }
+    let results = by_topic
+        .into_iter()
+        .map(|(topic_name, partitions)| AlterReplicaLogDirTopicResult { topic_name, partitions })
+        .collect();
     AlterReplicaLogDirsResponse { results, ..AlterReplicaLogDirsResponse::default() }
 }
 
@@ -53,7 +56,7 @@ async fn start(context: &Context, path: &str, topic: &str, partitions: &[i32]) -
         codes.extend(results.into_iter().map(|result| match result {
             Ok(()) => NONE,
             Err(LogDirMoveError::UnknownDirectory { .. }) => LOG_DIR_NOT_FOUND,
-            Err(LogDirMoveError::UnknownPartition | LogDirMoveError::NoReplica(_)) => REPLICA_NOT_AVAILABLE,
+            Err(LogDirMoveError::NoReplica(_)) => REPLICA_NOT_AVAILABLE,
             Err(error) => errors::code(&error.into()),
         }));
     }

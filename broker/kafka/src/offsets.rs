@@ -21,19 +21,23 @@ use super::fields::{epoch, isolation, offset, partition};
 /// How many partitions of a DeleteRecords request wait for their disks and followers together.
 const CONCURRENT_DELETIONS: usize = 64;
 
-/// Converts a timestamp; negative ones are Kafka's special values.
-fn parse_timestamp(timestamp: i64) -> Result<OffsetSpec, Refusal> {
-    match timestamp {
-        -1 => Ok(OffsetSpec::Latest),
-        -2 => Ok(OffsetSpec::Earliest),
-        -3 => Ok(OffsetSpec::MaxTimestamp),
-        -4 => Ok(OffsetSpec::EarliestLocal),
-        -5 => Ok(OffsetSpec::LatestTiered),
-        -6 => Ok(OffsetSpec::EarliestPendingUpload),
-        other if other < 0 => {
-            Err(Refusal::new(ErrorCode::InvalidRequest, format!("timestamp {other} is invalid")))
-        }
-        other => Ok(OffsetSpec::Timestamp(other)),
+/// The replica id with which tools ask for the offsets of this replica's log, even if it is a follower's.
+const DEBUGGING_REPLICA_ID: i32 = -2;
+
+/// Converts a timestamp. Negative ones are Kafka's special values, which later versions have added one by one.
+fn parse_timestamp(timestamp: i64, version: i16) -> Result<OffsetSpec, Refusal> {
+    match (timestamp, version) {
+        (0.., _) => Ok(OffsetSpec::Timestamp(timestamp)),
+        (-1, _) => Ok(OffsetSpec::Latest),
+        (-2, _) => Ok(OffsetSpec::Earliest),
+        (-3, 7..) => Ok(OffsetSpec::MaxTimestamp),
+        (-4, 8..) => Ok(OffsetSpec::EarliestLocal),
+        (-5, 9..) => Ok(OffsetSpec::LatestTiered),
+        (-6, 11..) => Ok(OffsetSpec::EarliestPendingUpload),
+        _ => Err(Refusal::new(
+            ErrorCode::UnsupportedVersion,
+            format!("timestamp {timestamp} is invalid in version {version}"),
+        )),
     }
 }
 
@@ -45,7 +49,10 @@ pub async fn list(context: &Context, request: ListOffsetsRequest) -> ListOffsets
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for requested in &topic.partitions {
             let found = match &isolation {
-                Ok(isolation) => find(context, TopicRef::named(&topic.name), requested, *isolation).await,
+                Ok(isolation) => {
+                    find(context, TopicRef::named(&topic.name), requested, *isolation, request.replica_id)
+                        .await
+                }
                 Err(refusal) => Err(refusal.clone()),
             };
             let error_code = found.as_ref().map_or_else(errors::code, |_| NONE);
@@ -68,6 +75,7 @@ async fn find(
     topic: TopicRef<'_>,
     requested: &ListOffsetsPartition,
     isolation: Isolation,
+    replica_id: i32,
 ) -> Result<OffsetLookup, Refusal> {
     let handle = target::partition(
         &context.state,
@@ -76,7 +84,12 @@ async fn find(
         topic,
         partition(requested.partition_index)?,
     )?;
-    let at = parse_timestamp(requested.timestamp)?;
+    let at = parse_timestamp(requested.timestamp, context.version)?;
+    if replica_id == DEBUGGING_REPLICA_ID
+        && let Some(found) = offsets::find_in_replica(handle.shared(), at)
+    {
+        return Ok(found);
+    }
     offsets::find(&context.state, &handle, epoch(requested.current_leader_epoch), at, isolation).await
 }
 

@@ -18,6 +18,7 @@ mod incremental_fetch;
 mod loggers;
 mod quotas;
 mod streamed_fetch;
+mod validation;
 
 use std::sync::Arc;
 

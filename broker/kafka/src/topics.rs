@@ -30,6 +30,7 @@ use vltava_proto::v1::{
 use super::configs::source;
 use super::context::Context;
 use super::errors::{self, NONE};
+use super::internal_topics;
 
 /// The first versions of CreateTopics, DeleteTopics and CreatePartitions whose clients know
 /// THROTTLING_QUOTA_EXCEEDED.
@@ -123,6 +124,12 @@ pub async fn create(context: &Context, request: CreateTopicsRequest) -> CreateTo
             _ => Err(Refusal::new(ErrorCode::InvalidRequest, "the request names the topic more than once")),
         };
         match topic {
+            Ok(topic) if let Some(internal) = internal_topics::named(&topic.name) => {
+                let result = internal_topics::create(context, internal, &topic, request.validate_only).await;
+                results.push(
+                    result.map_or_else(|refusal| refused(topic.name, &refusal), |it| created(context, it)),
+                );
+            }
             Ok(topic) => topics.push(topic),
             Err(refusal) => results.push(refused(requested.name.clone(), &refusal)),
         }
@@ -251,7 +258,9 @@ pub async fn delete(context: &Context, request: DeleteTopicsRequest) -> DeleteTo
     let outcomes: Vec<_> = match context.admit_mutation(STRICT_DELETION) {
         Ok(()) => match admin::delete_topics(&context.state, &context.caller, forwarded).await {
             Ok(response) => response.topics.into_iter().map(|topic| outcome(topic.error)).collect(),
-            Err(refusal) => vec![(errors::code(&refusal), Some(refusal.message)); requested.len()],
+            Err(refusal) => {
+                vec![(deletion_code(&refusal, context.version), Some(refusal.message)); requested.len()]
+            }
         },
         Err(refusal) => vec![(refusal.code.number(), Some(refusal.message)); requested.len()],
     };
@@ -266,6 +275,15 @@ pub async fn delete(context: &Context, request: DeleteTopicsRequest) -> DeleteTo
     let responses = responses.collect();
     context.record_mutation(STRICT_DELETION, deleted);
     DeleteTopicsResponse { responses, ..DeleteTopicsResponse::default() }
+}
+
+/// The only policy that refuses a whole DeleteTopics request is `delete.topic.enable=false`.
+fn deletion_code(refusal: &Refusal, version: i16) -> i16 {
+    match (refusal.code, version) {
+        (ErrorCode::PolicyViolation, ..3) => ErrorCode::InvalidRequest.number(),
+        (ErrorCode::PolicyViolation, _) => errors::TOPIC_DELETION_DISABLED,
+        _ => errors::code(refusal),
+    }
 }
 
 /// Adds partitions to topics, one topic at a time.

@@ -84,6 +84,11 @@ fn features(level: Level) -> impl Iterator<Item = &'static (&'static str, i16, i
     })
 }
 
+/// The level of one of Kafka's features, which is 0 if it is unknown or not enabled yet.
+pub fn finalized_level(level: Level, feature: &str) -> i16 {
+    features(level).find(|(name, ..)| *name == feature).map_or(0, |(.., max)| *max)
+}
+
 /// The APIs of a cluster at this level.
 fn apis(level: Level) -> impl Iterator<Item = ApiKey> {
     SERVED
@@ -246,6 +251,7 @@ mod tests {
 50 DescribeUserScramCredentials 0-0
 51 AlterUserScramCredentials 0-0
 55 DescribeQuorum 0-2
+57 UpdateFeatures 0-2
 60 DescribeCluster 0-2
 61 DescribeProducers 0-0
 64 UnregisterBroker 0-0

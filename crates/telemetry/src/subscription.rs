@@ -120,6 +120,11 @@ impl Subscription {
                     Refusal::new(ErrorCode::InvalidConfig, message)
                 })?;
             }
+        } else if value.trim().parse::<i32>().is_err() {
+            return Err(Refusal::new(
+                ErrorCode::InvalidConfig,
+                format!("{name} must be a whole number, not {value:.80}"),
+            ));
         } else if let ConfigValue::Integer(interval_ms) =
             key.parse(value).map_err(|error| Refusal::new(ErrorCode::InvalidRequest, error.to_string()))?
         {

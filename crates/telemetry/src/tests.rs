@@ -50,6 +50,7 @@ fn invalid_configs_get_kafkas_codes() {
     for (name, value, code) in [
         ("metric", "*", ErrorCode::InvalidRequest),
         ("interval.ms", "99", ErrorCode::InvalidRequest),
+        ("interval.ms", "soon", ErrorCode::InvalidConfig),
         ("interval.ms", "3600001", ErrorCode::InvalidRequest),
         ("match", "client_id", ErrorCode::InvalidConfig),
         ("match", "user=a", ErrorCode::InvalidConfig),

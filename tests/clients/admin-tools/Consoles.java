@@ -48,7 +48,6 @@ import org.apache.kafka.common.errors.InvalidReplicaAssignmentException;
 import org.apache.kafka.common.errors.InvalidReplicationFactorException;
 import org.apache.kafka.common.errors.LogDirNotFoundException;
 import org.apache.kafka.common.errors.NoReassignmentInProgressException;
-import org.apache.kafka.common.errors.ReplicaNotAvailableException;
 import org.apache.kafka.common.errors.UnknownTopicOrPartitionException;
 import org.apache.kafka.common.quota.ClientQuotaAlteration;
 import org.apache.kafka.common.quota.ClientQuotaEntity;
@@ -277,7 +276,7 @@ public final class Consoles extends Suite {
         TopicPartitionReplica replica = new TopicPartitionReplica(SHOWN.topic(), 99, 4);
         String directory = ask("DescribeLogDirs", () -> admin.describeLogDirs(List.of(4)).allDescriptions()).get(4).keySet().iterator().next();
         refuses(LogDirNotFoundException.class, admin.alterReplicaLogDirs(Map.of(replica, "/")).all());
-        refuses(ReplicaNotAvailableException.class, admin.alterReplicaLogDirs(Map.of(replica, directory)).all());
+        refuses(UnknownTopicOrPartitionException.class, admin.alterReplicaLogDirs(Map.of(replica, directory)).all());
     }
 
     private void akhq() throws Exception {

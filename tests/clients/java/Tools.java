@@ -49,7 +49,7 @@ public final class Tools extends Suite {
         all.run("cluster", all::cluster);
         all.run("log-dirs", all::logDirs);
         all.run("metadata-quorum", all::metadataQuorum);
-        all.result("features", "not applicable: Vltava does not support UpdateFeatures");
+        all.result("features", "not applicable: Kafka's feature levels cannot be changed");
         all.end();
     }
 

@@ -1,4 +1,4 @@
-//! A node that starts from Kafka's `server.properties`.
+//! A node that starts from Kafka's `server.properties`, and a layout that is usual with Kafka.
 
 use std::fs::{self, File};
 use std::io::{Read, Write};
@@ -6,14 +6,16 @@ use std::net::TcpStream;
 use std::path::Path;
 
 use vltava_cluster::free_port;
-use vltava_kafka::messages::metadata_request::MetadataRequest;
+use vltava_kafka::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
+use vltava_kafka::messages::delete_topics_request::DeleteTopicsRequest;
+use vltava_kafka::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use vltava_kafka::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use vltava_kafka::messages::sasl_handshake_request::SaslHandshakeRequest;
 use vltava_tests::cli::{self, CommandOutput, KillOnDrop};
 use vltava_tests::fixtures::backups::assert_fails;
 use vltava_tests::fixtures::support::RECOVERY;
 use vltava_tests::kafka::Connection;
-use vltava_tests::wait;
+use vltava_tests::{Cluster, ClusterOptions, Role, wait};
 
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qk";
 
@@ -102,4 +104,39 @@ fn a_secured_setup_starts_and_no_port_serves_a_client_without_credentials() {
         let _ = stream.read_to_end(&mut response);
         assert!(!response.starts_with(b"HTTP/1.1 200"), "port {port} answers without TLS");
     }
+}
+
+#[test]
+fn a_brokers_own_properties_apply_with_a_separate_controller() {
+    let nodes = vec![Role::Controller, Role::Broker];
+    let mut cluster =
+        Cluster::prepare(ClusterOptions { nodes, kafka: &["PLAINTEXT"], ..ClusterOptions::default() });
+    cluster.configure(2, "num.partitions = 4\ndelete.topic.enable = false\n");
+    cluster.ids().into_iter().for_each(|id| cluster.spawn(id));
+    cluster.wait_ready();
+    let mut broker = Connection::open(cluster.node(2).kafka[0]).unwrap();
+
+    let topics = Some(vec![MetadataRequestTopic { name: Some("orders".into()), ..Default::default() }]);
+    let metadata = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
+    assert_eq!(broker.call(9, &metadata).unwrap().topics[0].partitions.len(), 4);
+
+    let deletion = DeleteTopicsRequest { topic_names: vec!["orders".into()], ..Default::default() };
+    assert_eq!(broker.call(5, &deletion).unwrap().responses[0].error_code, 73, "TOPIC_DELETION_DISABLED");
+    assert!(cluster.cli(&["topics", "delete", "orders"]).err.contains("delete.topic.enable"));
+
+    let topic = CreatableTopic {
+        name: "__consumer_offsets".into(),
+        num_partitions: 2,
+        replication_factor: -1,
+        ..Default::default()
+    };
+    let creation = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+    let created = broker.call(7, &creation).unwrap().topics.remove(0);
+    assert_eq!(created.num_partitions, 2, "{created:?}");
+    assert!(created.configs.unwrap().iter().any(|it| it.value.as_deref() == Some("compact")));
+    assert_eq!(broker.call(7, &creation).unwrap().topics[0].error_code, 36, "TOPIC_ALREADY_EXISTS");
+
+    let mut controller = Connection::open(cluster.node(1).controller).unwrap();
+    controller.send(&[0; 32]).unwrap();
+    cluster.eventually("the advice", || cluster.log(1).find("--bootstrap-server").ok_or_else(String::new));
 }

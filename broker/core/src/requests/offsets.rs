@@ -116,6 +116,19 @@ pub async fn find(
     }
 }
 
+/// The start or the end of this replica's log, including uncommitted records. Other lookups need the leader.
+pub fn find_in_replica(shared: &PartitionShared, at: OffsetSpec) -> Option<OffsetLookup> {
+    let (ReplicaRole::Leading { epoch, .. } | ReplicaRole::Following { epoch, .. }) = *shared.role() else {
+        return None;
+    };
+    let offset = match at {
+        OffsetSpec::Earliest => shared.known_log_start()?,
+        OffsetSpec::Latest => shared.log_end(),
+        _ => return None,
+    };
+    Some(OffsetLookup { offset: Some(offset), timestamp_ms: None, leader_epoch: Some(epoch) })
+}
+
 /// Whether the high watermark has yet to reach the leader's epoch. Until then it may be below one that
 /// clients saw from the previous leader, and does not mark the end of the acknowledged records.
 fn is_behind(shared: &PartitionShared, epoch_start: Offset) -> bool {

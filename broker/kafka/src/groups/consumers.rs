@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use vltava_broker_core::requests::{Operation, Resource, may};
+use vltava_broker_core::requests::{Operation, Resource, authorise, may};
 use vltava_broker_services::groups::consumer_records::{by_topic, partitions};
 use vltava_broker_services::groups::requests as groups;
 use vltava_coordinator::{
@@ -42,6 +42,10 @@ pub async fn heartbeat(
     let group = GroupId::from(&*request.group_id);
     let request_epoch = request.member_epoch;
     let handled = async {
+        authorise(&context.caller, Operation::Read, &Resource::Group(&request.group_id))?;
+        for topic in request.subscribed_topic_names.iter().flatten() {
+            authorise(&context.caller, Operation::Describe, &Resource::Topic(topic))?;
+        }
         let beat = parse_heartbeat(context, request)?;
         let member = beat.member.clone();
         let response = groups::consumer_heartbeat(
@@ -80,6 +84,9 @@ fn parse_heartbeat(
     context: &Context,
     request: ConsumerGroupHeartbeatRequest,
 ) -> Result<ConsumerHeartbeat, Refusal> {
+    if request.group_id.is_empty() {
+        return invalid("GroupId is empty");
+    }
     let status =
         member_status(request.member_epoch, request.instance_id.as_deref(), request.rack_id.as_deref())?;
     let member = match (request.member_id.is_empty(), status) {
@@ -247,7 +254,7 @@ fn describe_member(
         client_id: member.client_id.to_string(),
         client_host: member.client_host.to_string(),
         subscribed_topic_names: consumer.topics.iter().map(ToString::to_string).collect(),
-        subscribed_topic_regex: consumer.pattern.map(|text| text.to_string()),
+        subscribed_topic_regex: Some(consumer.pattern.unwrap_or_default().to_string()),
         assignment: assignment(&consumer.assigned),
         target_assignment: assignment(&consumer.target),
         member_type: i8::from(!consumer.is_classic),

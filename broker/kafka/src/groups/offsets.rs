@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use vltava_broker_core::requests::{Operation, Resource, TopicRef, authorise, may};
+use vltava_broker_core::requests::{Operation, Resource, TopicRef, authorise, may, target};
 use vltava_broker_services::groups::requests as groups;
 use vltava_broker_services::groups::{deleted_topics, offset_changes};
 use vltava_coordinator::{Coordinator, GroupId, MemberId, OffsetAndMetadata, OffsetKey};
@@ -22,7 +22,7 @@ use vltava_kafka::messages::offset_fetch_response::{
 use vltava_metadata::Image;
 use vltava_model::{ErrorCode, PartitionIndex, Refusal, TopicId};
 
-use super::{member, topic};
+use super::topic;
 use crate::context::Context;
 use crate::errors::{self, NONE};
 
@@ -82,7 +82,9 @@ async fn fetch_group(
     require_stable: bool,
 ) -> OffsetFetchResponseGroup {
     let group = GroupId::from(&*requested.group_id);
-    let member = requested.member_id.as_deref().and_then(member);
+    // Some clients outside the group send an empty id and epoch 0 instead of null and -1.
+    let member =
+        requested.member_id.filter(|id| !id.is_empty() || requested.member_epoch > 0).map(MemberId::from);
     let reader = OffsetReader { member, epoch: requested.member_epoch, require_stable };
     let topics = match requested.topics {
         None => fetch_all(context, &group, reader).await,
@@ -294,8 +296,19 @@ pub async fn delete(context: &Context, request: OffsetDeleteRequest) -> OffsetDe
     let group = GroupId::from(request.group_id);
     let names: Vec<_> = keys.iter().map(|key| format!("{}-{}", key.topic, key.partition)).collect();
     let id = group.clone();
+    let image = context.state.image();
     let deleted = groups::ask(context.groups(), &context.caller, Operation::Delete, &group, move |turn| {
-        turn.groups.delete_offsets(&id, keys, turn.output)
+        // The offsets that a deleted topic has left behind can still be deleted.
+        let is_known = |key: &OffsetKey| {
+            target::is_known(&image, TopicRef::named(&key.topic), Some(key.partition))
+                || turn.groups.committed(&id, key).is_some()
+        };
+        let known: Vec<_> = keys.iter().map(is_known).collect();
+        let results = turn.groups.delete_offsets(&id, keys, turn.output)?.into_iter().zip(known);
+        let results = results.map(
+            |(result, is_known)| if is_known { result } else { Err(ErrorCode::UnknownTopicOrPartition) },
+        );
+        Ok::<Vec<_>, ErrorCode>(results.collect())
     });
     let mut results = match deleted.await {
         Ok(Ok(results)) => {

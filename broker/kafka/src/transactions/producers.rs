@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_broker_core::requests::append::authorise_producer;
-use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
+use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, may, target};
 use vltava_broker_services::transactions::requests as transactional;
 use vltava_coordinator::transactions::{Add, End, Init, Producer, Request, Version};
 use vltava_coordinator::{OffsetKey, TransactionalId};
@@ -134,6 +134,11 @@ async fn add(
         Err(refusal) => (errors::code(&refusal), Vec::new()),
     };
     let is_forbidden = refused == ErrorCode::TopicAuthorizationFailed.number();
+    let image = context.state.image();
+    let exists = |name: &str, index| target::is_known(&image, TopicRef::named(name), partition(index).ok());
+    // If they all exist by now, each keeps the error, so that the client retries.
+    let has_unknown = refused == ErrorCode::UnknownTopicOrPartition.number()
+        && topics.iter().any(|topic| topic.partitions.iter().any(|index| !exists(&topic.name, *index)));
     let mut are_added = are_added.into_iter();
     let topic_results = transaction.topics.into_iter().map(|topic| {
         // Clients report the topics that keep the authorisation error as those that they may not write to.
@@ -146,6 +151,9 @@ async fn add(
             partition_error_code: match are_added.next() {
                 Some(true) => NONE,
                 Some(false) => ErrorCode::InvalidTxnState.number(),
+                None if has_unknown && exists(&topic.name, partition_index) => {
+                    ErrorCode::OperationNotAttempted.number()
+                }
                 None => refused,
             },
         };

@@ -730,6 +730,7 @@ fn cluster_rules() -> Vec<Rule> {
             }),
             [cluster(DESCRIBES)],
         ),
+        rule(2, message!(update_features_request::UpdateFeaturesRequest {}), [cluster(ALTERS)]),
         rule(
             0,
             message!(unregister_broker_request::UnregisterBrokerRequest { broker_id: 99 }),

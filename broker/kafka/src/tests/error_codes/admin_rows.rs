@@ -160,6 +160,7 @@ pub(super) fn cluster() -> Vec<Row> {
             .since(1, BadRequest, MismatchedEndpointType),
         of_cluster(row(0..=2, message!(describe_quorum_request::DescribeQuorumRequest {})))
             .needs_controller(RequestTimedOut),
+        of_cluster(row(0..=2, message!(update_features_request::UpdateFeaturesRequest {}))),
         of_cluster(row(0..=0, message!(unregister_broker_request::UnregisterBrokerRequest {})))
             .needs_controller(RequestTimedOut),
         of_cluster(row(
