@@ -118,6 +118,8 @@ pub fn serve(
                 }
             }
         }
+        // Clients reconnect at once. An open port would queue their connections and then reset them.
+        drop(incoming);
         connections.shutdown().await;
     })
 }

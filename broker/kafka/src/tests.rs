@@ -17,6 +17,7 @@ mod errors;
 mod incremental_fetch;
 mod loggers;
 mod quotas;
+mod shutdown;
 mod streamed_fetch;
 mod validation;
 
