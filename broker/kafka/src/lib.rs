@@ -52,6 +52,7 @@ pub mod loggers;
 pub mod login;
 pub mod metadata;
 pub mod mirror_export;
+pub mod new_leaders;
 pub mod offsets;
 pub mod produce;
 pub mod quorum;

@@ -17,6 +17,7 @@ use vltava_model::{ErrorCode, LeaderEpoch, Offset, Refusal};
 use super::context::Context;
 use super::errors::{self, NONE};
 use super::fields::{epoch, isolation, offset, partition};
+use super::new_leaders;
 
 /// How many partitions of a DeleteRecords request wait for their disks and followers together.
 const CONCURRENT_DELETIONS: usize = 64;
@@ -43,6 +44,7 @@ fn parse_timestamp(timestamp: i64, version: i16) -> Result<OffsetSpec, Refusal> 
 
 /// Each partition succeeds or fails independently.
 pub async fn list(context: &Context, request: ListOffsetsRequest) -> ListOffsetsResponse {
+    new_leaders::wait_for_ends(context, &request).await;
     let isolation = isolation(request.isolation_level);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {

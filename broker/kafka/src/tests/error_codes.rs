@@ -13,9 +13,10 @@ mod row;
 
 use std::collections::BTreeSet;
 
+use futures_util::FutureExt;
 use vltava_access::Caller;
 use vltava_kafka::ApiKey;
-use vltava_model::ErrorCode;
+use vltava_model::{ErrorCode, Offset, PartitionIndex, TopicId, TopicPartition};
 
 use self::coordinator_rows::offset_fetch;
 use self::fault::Fault;
@@ -104,6 +105,29 @@ async fn offset_fetch_reports_a_moved_coordinator_at_the_depth_of_its_version() 
         };
         assert_eq!(code, ErrorCode::NotCoordinator.number(), "version {version}");
     }
+    broker.close().await;
+}
+
+#[tokio::test]
+async fn old_list_offsets_waits_until_a_new_leader_knows_its_end() {
+    let mut broker = Broker::start().await;
+    let caller = Fault::NewLeader.inject(&mut broker).await;
+    let partitions = vec![message!(list_offsets_request::ListOffsetsPartition { timestamp: -1 })];
+    let topic = message!(list_offsets_request::ListOffsetsTopic {
+        name: "orders".to_owned(),
+        partitions: partitions
+    });
+    let request = message!(list_offsets_request::ListOffsetsRequest { topics: vec![topic] });
+    assert!(broker.call(&caller, 5, &request).now_or_never().is_some());
+    let mut call = Box::pin(broker.call(&caller, 1, &request));
+    assert!((&mut call).now_or_never().is_none());
+
+    let orders = TopicPartition::new(TopicId::new(1), PartitionIndex::new(0));
+    let replica = broker.server.services.state.partition(orders).unwrap();
+    replica.shared().set_offsets(Offset::ZERO, Offset::new(1), Offset::new(1));
+    let response = call.now_or_never().unwrap();
+    let found = &response.topics[0].partitions[0];
+    assert_eq!((found.error_code, found.offset), (NONE, 1));
     broker.close().await;
 }
 
