@@ -136,6 +136,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
             "closed network connection",
             "broker not connected",
             "KafkaJSConnectionError",
+            "KafkaJSConnectionClosedError",
             "ConnectionResetError",
             "do_handshake",
         ],
