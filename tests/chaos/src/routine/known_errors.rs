@@ -1,6 +1,7 @@
 //! The errors that applications have to tolerate. Add one only if a round has shown it with the source that it
 //! names, and keep the entry as narrow as that evidence.
 
+use self::Occasion::{Always, During, OlderThanTopic};
 use super::application::Application;
 use super::application::Workload::{self, Member, Producer, Standalone, Transactional};
 use super::plan::Operation::{self, Recreate, Upgrade};
@@ -38,12 +39,20 @@ impl Source {
     }
 }
 
+enum Occasion {
+    /// Many operations can move a coordinator, and so can an overloaded machine.
+    Always,
+    /// The step contains this operation.
+    During(Operation),
+    /// The client was opened before its topic was recreated, in this step or an earlier one.
+    OlderThanTopic,
+}
+
 pub struct KnownError {
     source: Source,
     libraries: &'static [Library],
     workloads: &'static [Workload],
-    /// The step must contain this operation. Many can move a coordinator, and so can an overloaded machine.
-    operation: Option<Operation>,
+    occasion: Occasion,
     /// The error must contain one of these.
     texts: &'static [&'static str],
     pub reason: &'static str,
@@ -54,7 +63,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
         source: Source::Kafka,
         libraries: &[Librdkafka, Librdkafka2020, KafkaGo],
         workloads: &[Member, Standalone],
-        operation: None,
+        occasion: Always,
         texts: &["NOT_COORDINATOR", "COORDINATOR_LOAD_IN_PROGRESS", "[16] Not Coordinator"],
         reason: "it leaves it to the application to repeat a commit or an offset fetch when the coordinator moves",
     },
@@ -62,7 +71,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
         source: Source::Kafka,
         libraries: &[Aiokafka],
         workloads: &[Standalone],
-        operation: None,
+        occasion: Always,
         texts: &["but fetched None"],
         reason: "it ignores the group's error in an offset fetch, and takes a moved coordinator for a missing offset",
     },
@@ -70,7 +79,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
         source: Source::Kafka,
         libraries: &[Kafkajs],
         workloads: &[Transactional],
-        operation: None,
+        occasion: Always,
         texts: &[
             "commit: KafkaJSProtocolError: NOT_COORDINATOR",
             "commit: KafkaJSProtocolError: GROUP_LOAD_IN_PROGRESS",
@@ -81,7 +90,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
         source: Source::Kafka,
         libraries: &[Librdkafka2020],
         workloads: &[Member],
-        operation: None,
+        occasion: Always,
         texts: &["FindCoordinator response error: Local: Broker transport failure"],
         reason: "it reports a coordinator lookup that a stopping broker did not answer, although it repeats it",
     },
@@ -89,7 +98,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
         source: Source::Kafka,
         libraries: &[KafkaPython2020],
         workloads: &[Member],
-        operation: None,
+        occasion: Always,
         texts: &["CommitFailedError"],
         reason: "it can lose its membership when the coordinator moves, which fails its next commit",
     },
@@ -97,7 +106,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
         source: Source::Kafka,
         libraries: &[FranzGo],
         workloads: &[Producer, Transactional],
-        operation: Some(Recreate),
+        occasion: During(Recreate),
         texts: &["UNKNOWN_TOPIC_ID"],
         reason: "it refuses to write to a recreated topic",
     },
@@ -105,7 +114,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
         source: Source::Kafka,
         libraries: &[Librdkafka, Java2020],
         workloads: &[Producer, Transactional],
-        operation: Some(Recreate),
+        occasion: OlderThanTopic,
         texts: &[HANG],
         reason: "it ignores the metadata of a recreated topic, whose leader epochs are lower than before",
     },
@@ -113,7 +122,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
         source: Source::OnlyKafka,
         libraries: &[Librdkafka],
         workloads: &[Transactional],
-        operation: None,
+        occasion: Always,
         texts: &["_PURGE_QUEUE", "OUT_OF_ORDER_SEQUENCE_NUMBER"],
         reason: "Kafka can report a gap in the sequence numbers while a broker stops, and the transaction must abort",
     },
@@ -121,7 +130,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
         source: Source::Manual,
         libraries: &[Rust, Pubsub],
         workloads: &[Producer, Transactional],
-        operation: Some(Recreate),
+        occasion: During(Recreate),
         texts: &["was deleted and re-created", "the token belongs to another topic"],
         reason: "like franz-go, it tells the application that its topic was recreated",
     },
@@ -129,7 +138,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
         source: Source::EarlierRelease,
         libraries: &[Sarama, KafkaGo, Kafkajs, KafkaPython2020],
         workloads: &[Member, Transactional],
-        operation: Some(Upgrade),
+        occasion: During(Upgrade),
         texts: &[
             "connection refused",
             "connection reset",
@@ -146,7 +155,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
         source: Source::EarlierRelease,
         libraries: &[KafkaPython, Librdkafka2020],
         workloads: &[Producer, Transactional],
-        operation: Some(Upgrade),
+        occasion: During(Upgrade),
         texts: &[HANG],
         reason: "it can hang after a stopping node of release 0.5.0 has refused or reset its connection",
     },
@@ -155,6 +164,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
 pub fn find(
     application: &Application,
     step: &Step,
+    is_older_than_topic: bool,
     error: &str,
     target: Target,
 ) -> Option<&'static KnownError> {
@@ -162,7 +172,11 @@ pub fn find(
         known.source.applies_to(target)
             && known.libraries.contains(&application.library)
             && known.workloads.contains(&application.workload)
-            && known.operation.is_none_or(|operation| step.0.contains(&operation))
+            && match known.occasion {
+                Always => true,
+                During(operation) => step.0.contains(&operation),
+                OlderThanTopic => is_older_than_topic,
+            }
             && known.texts.iter().any(|text| error.contains(text))
     })
 }

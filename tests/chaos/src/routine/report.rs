@@ -1,6 +1,6 @@
 //! The log of a round, its violations, and the known errors that occurred.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::fs::File;
 use std::io::{self, Write};
@@ -18,6 +18,8 @@ struct State {
     log: File,
     target: Target,
     step: Step,
+    /// The applications whose current client was opened before their topic was recreated.
+    older_than_topic: BTreeSet<String>,
     /// Each text with its number of occurrences.
     violations: BTreeMap<String, usize>,
     tolerated: BTreeMap<String, usize>,
@@ -29,6 +31,7 @@ impl Report {
             log: File::create(log)?,
             target,
             step: Step::default(),
+            older_than_topic: BTreeSet::new(),
             violations: BTreeMap::new(),
             tolerated: BTreeMap::new(),
         })))
@@ -55,6 +58,14 @@ impl Report {
         self.state().step = step.clone();
     }
 
+    pub fn record_new_topic(&self, application: &Application) {
+        self.state().older_than_topic.insert(application.name());
+    }
+
+    pub fn record_new_client(&self, application: &Application) {
+        self.state().older_than_topic.remove(&application.name());
+    }
+
     pub fn violation(&self, message: &str) {
         if count(&mut self.state().violations, message.to_owned()) == 1 {
             self.log(&format!("VIOLATION: {message}"));
@@ -64,7 +75,8 @@ impl Report {
     /// The entry that excuses this error in the current step.
     pub fn find_known(&self, application: &Application, error: &str) -> Option<&'static KnownError> {
         let state = self.state();
-        known_errors::find(application, &state.step, error, state.target)
+        let is_older_than_topic = state.older_than_topic.contains(&application.name());
+        known_errors::find(application, &state.step, is_older_than_topic, error, state.target)
     }
 
     /// Records an error that reached an application. It is a violation unless it is a known one.

@@ -156,6 +156,9 @@ impl Round {
             self.wait_for_partitions(&name, 0).await?;
             self.context.ledger(topic).clear();
             self.consumed.remove(&topic);
+            for running in self.applications.iter().filter(|it| it.application.topic == topic) {
+                self.context.report.record_new_topic(&running.application);
+            }
             self.create(&name, (0..count).map(|index| topic.replicas(index)).collect()).await?;
         }
         self.wait_until_in_sync().await?;

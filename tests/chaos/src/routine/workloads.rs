@@ -82,6 +82,7 @@ impl Worker {
     }
 
     async fn run_client(&mut self) -> Result<std::convert::Infallible, CallError> {
+        self.context.report.record_new_client(&self.application);
         let mut session = self.open().await?;
         if self.application.workload == Workload::Member {
             return self.consume(&mut session).await;
