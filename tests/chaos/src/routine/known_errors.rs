@@ -4,7 +4,7 @@
 use self::Occasion::{Always, During, OlderThanTopic};
 use super::application::Application;
 use super::application::Workload::{self, Member, Producer, Standalone, Transactional};
-use super::plan::Operation::{self, Recreate, Upgrade};
+use super::plan::Operation::{self, AddPartitions, Recreate, Upgrade};
 use super::plan::Step;
 use super::workloads::HANG;
 use crate::clients::Library::{self, *};
@@ -74,6 +74,14 @@ const KNOWN_ERRORS: &[KnownError] = &[
         occasion: Always,
         texts: &["but fetched None"],
         reason: "it ignores the group's error in an offset fetch, and takes a moved coordinator for a missing offset",
+    },
+    KnownError {
+        source: Source::Kafka,
+        libraries: &[Aiokafka],
+        workloads: &[Member],
+        occasion: During(AddPartitions),
+        texts: &["CommitFailedError"],
+        reason: "it rejoins in the background, and sends a concurrent commit with the old generation",
     },
     KnownError {
         source: Source::Kafka,
