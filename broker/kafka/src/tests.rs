@@ -14,6 +14,7 @@ mod broker;
 mod disabled_features;
 mod error_codes;
 mod errors;
+mod heartbeat_interval;
 mod incremental_fetch;
 mod loggers;
 mod quotas;

@@ -264,9 +264,24 @@ pub async fn consumer_heartbeat(
         };
         let is_visible =
             |topic: &str| is_listed(topic) && may(&requester, Operation::Describe, &Resource::Topic(topic));
-        turn.groups.consumer_heartbeat(&mut turn.context, &id, heartbeat, &is_visible, turn.output)
+        // A broker with very many members requests the configured interval.
+        let members = if needs_full_interval(&requester) { usize::MAX } else { turn.context.members };
+        let mut context =
+            vltava_coordinator::Context { members, random: &mut *turn.context.random, ..turn.context };
+        turn.groups.consumer_heartbeat(&mut context, &id, heartbeat, &is_visible, turn.output)
     });
     response.await?
+}
+
+/// librdkafka uses the heartbeat interval as the heartbeat's timeout. If a slow commit delays a heartbeat for
+/// longer, it closes the connection, which fails the commit. Its bindings report names of their own.
+fn needs_full_interval(caller: &Caller) -> bool {
+    let software = caller.open_connection.as_deref().and_then(|connection| connection.software());
+    software.is_some_and(|it| {
+        it.name.starts_with("confluent-kafka")
+            || it.name.contains("rdkafka")
+            || it.version.contains("rdkafka")
+    })
 }
 
 /// Waits until the next heartbeat of a consumer group's member would assign or revoke partitions.
