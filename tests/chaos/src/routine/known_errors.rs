@@ -161,6 +161,22 @@ const KNOWN_ERRORS: &[KnownError] = &[
     },
     KnownError {
         source: Source::EarlierRelease,
+        libraries: &[Librdkafka2020],
+        workloads: &[Member, Transactional],
+        occasion: During(Upgrade),
+        texts: &["Commit failed: Local: SSL error", "EndTxn commit failed: Local: Broker transport failure"],
+        reason: "it does not repeat a commit whose connection a stopping node of release 0.5.0 has closed",
+    },
+    KnownError {
+        source: Source::EarlierRelease,
+        libraries: &[Sarama],
+        workloads: &[Member],
+        occasion: During(Upgrade),
+        texts: &["poll: \"EOF\""],
+        reason: "it rejoins over a connection that a stopping node of release 0.5.0 has closed",
+    },
+    KnownError {
+        source: Source::EarlierRelease,
         libraries: &[KafkaPython, Librdkafka2020],
         workloads: &[Producer, Transactional],
         occasion: During(Upgrade),
