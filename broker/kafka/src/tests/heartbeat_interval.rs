@@ -3,13 +3,22 @@
 use tokio::net::{TcpListener, TcpStream};
 use tokio_stream::StreamExt;
 use vltava_access::Caller;
+use vltava_metadata::{ConfigTarget, record};
 use vltava_transport::Listener;
 
-use super::broker::{Broker, READERS, join};
+use super::broker::{Broker, READERS, WORKERS, join};
 
 #[tokio::test]
-async fn librdkafka_gets_the_configured_interval() {
+async fn librdkafka_gets_the_interval_that_its_group_has_set() {
     let broker = Broker::start().await;
+    let state = &broker.server.services.state;
+    let config = record::config(
+        &ConfigTarget::Group(READERS.name().into()),
+        "consumer.heartbeat.interval.ms",
+        Some("5000"),
+    );
+    let image = state.image();
+    state.image.store(image.replayed(image.offset(), &[config]).unwrap().into());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let mut incoming = Listener::from(listener)
@@ -27,6 +36,7 @@ async fn librdkafka_gets_the_configured_interval() {
         let caller = Caller { open_connection: connection.open_connection().cloned(), ..Caller::node() };
         let response = broker.call(&caller, 1, &join(READERS, name)).await;
         assert_eq!(response.heartbeat_interval_ms, expected_ms, "{name}");
+        assert_eq!(broker.call(&caller, 1, &join(WORKERS, name)).await.heartbeat_interval_ms, 400);
     }
     broker.close().await;
 }
