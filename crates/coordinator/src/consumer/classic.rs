@@ -32,8 +32,11 @@ impl ConsumerGroup {
             return Err(inconsistent());
         }
         let policy = step.settings.consumer.migration;
-        let is_member = join.member.as_ref().is_some_and(|id| self.members.contains_key(id));
-        if !is_member && !policy.upgrades() && !policy.downgrades() {
+        let known = join.member.as_ref().or_else(|| self.instances.get(join.instance.as_ref()?));
+        let is_member =
+            known.and_then(|id| self.members.get(id)).is_some_and(|it| it.metadata.classic.is_some());
+        let would_mix_protocols = !is_member && self.classic_count < self.members.len();
+        if would_mix_protocols && !policy.upgrades() && !policy.downgrades() {
             return Err(inconsistent());
         }
         let id = match join.member.clone() {

@@ -151,3 +151,18 @@ fn a_group_whose_custom_assignor_sends_data_is_not_upgraded() {
         assert_eq!(fixture.try_heartbeat(joining("n", &["t"])).is_ok(), is_upgraded, "{assignor}");
     }
 }
+
+#[test]
+fn a_consumer_group_with_only_classic_members_accepts_more_if_migration_is_disabled() {
+    let mut fixture = Fixture::new(&[("t", 2)]);
+    fixture.heartbeat(joining("n", &["t"]));
+    fixture.wait(2);
+    let token = fixture.classic_join(None, &[]);
+    fixture.joined(token);
+    std::sync::Arc::make_mut(&mut fixture.settings).consumer.migration = Migration::Disabled;
+    fixture.replay(&fixture.log.clone());
+    fixture.heartbeat(ConsumerHeartbeat { status: MemberStatus::Leaving, ..heartbeat("n", 1) });
+    fixture.wait(2);
+    let token = fixture.classic_join(None, &[]);
+    assert!(matches!(fixture.reply(token), Reply::Join(Ok(_))));
+}

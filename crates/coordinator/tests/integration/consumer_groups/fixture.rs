@@ -16,7 +16,7 @@ pub struct Fixture {
     /// The assignor of classic members, and what it adds to their assignments.
     pub assignor: &'static str,
     pub user_data: &'static [u8],
-    settings: Arc<Settings>,
+    pub settings: Arc<Settings>,
     pub topics: Topics,
     pub groups: Coordinator,
     pub now: Duration,
