@@ -13,6 +13,7 @@ use vltava_kafka::messages::describe_acls_request::DescribeAclsRequest;
 use vltava_kafka::messages::describe_acls_response::{
     AclDescription, DescribeAclsResource, DescribeAclsResponse,
 };
+use vltava_model::access::acl::{ANY as ANY_NAME, CLUSTER};
 use vltava_model::access::{
     Acl, AclFilter, AclOperation, PatternFilter, PatternType, Permission, ResourceType,
 };
@@ -95,7 +96,7 @@ fn parse_acl(requested: AclCreation) -> Result<Acl, Refusal> {
     fn parse_field<T>(what: &str, number: i8, read: fn(i8) -> Option<T>) -> Result<T, Refusal> {
         read(number).ok_or_else(|| unknown(what, number))
     }
-    Ok(Acl {
+    let acl = Acl {
         resource: parse_field("resource type", requested.resource_type, ResourceType::from_number)?,
         pattern: parse_field("pattern type", requested.resource_pattern_type, PatternType::from_number)?,
         name: requested.resource_name.into(),
@@ -103,7 +104,16 @@ fn parse_acl(requested: AclCreation) -> Result<Acl, Refusal> {
         host: requested.host.into(),
         operation: parse_field("operation", requested.operation, AclOperation::from_number)?,
         permission: parse_field("permission", requested.permission_type, Permission::from_number)?,
-    })
+    };
+    let names_cluster = match acl.pattern {
+        PatternType::Literal => [CLUSTER, ANY_NAME].contains(&&*acl.name),
+        PatternType::Prefixed => CLUSTER.starts_with(&*acl.name),
+    };
+    if acl.resource == ResourceType::Cluster && !names_cluster {
+        let message = format!("the ACL would never apply, because the cluster's resource name is {CLUSTER}");
+        return Err(Refusal::new(ErrorCode::InvalidRequest, message));
+    }
+    Ok(acl)
 }
 
 /// One result per item of a request: its parse error, or the controller's result for it.
@@ -215,5 +225,19 @@ mod tests {
         assert_eq!(codes(Ok(done)), [Ok(1), Err(ErrorCode::InvalidRequest), Err(ErrorCode::PolicyViolation)]);
         let disabled = ErrorCode::SecurityDisabled;
         assert_eq!(codes(Err(refused(disabled))), [Err(disabled), Err(disabled), Err(disabled)]);
+    }
+
+    #[test]
+    fn a_cluster_acl_that_could_never_apply_is_refused() {
+        for (name, is_valid) in [("production", false), ("kafka-cluster", true), ("*", true)] {
+            let acl = AclCreation {
+                resource_type: 4,
+                resource_name: name.into(),
+                operation: 2,
+                permission_type: 2,
+                ..AclCreation::default()
+            };
+            assert_eq!(parse_acl(acl).is_ok(), is_valid, "{name}");
+        }
     }
 }

@@ -15,8 +15,9 @@ use super::fields::partition;
 const OFFSET_NOT_AVAILABLE_VERSION: i16 = 5;
 const LATEST_TIMESTAMP: i64 = -1;
 
-/// For a whole request. It stays well below the clients' request timeouts, which start at 10 s.
-const WAIT_MAX: Duration = Duration::from_secs(2);
+/// For a whole request. It stays well below the clients' request timeouts, which start at 10 s. The table of
+/// error codes waits that long for each version.
+const WAIT_MAX: Duration = Duration::from_millis(if cfg!(test) { 200 } else { 2_000 });
 
 /// The lookups that follow report every error, including an end that is still unknown.
 pub async fn wait_for_ends(context: &Context, request: &ListOffsetsRequest) {

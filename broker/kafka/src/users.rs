@@ -158,6 +158,8 @@ pub async fn alter(
     let mut delete = Vec::new();
     let mut results = BTreeMap::new();
     for (name, changes) in changes_by_user(request) {
+        let unnamed = || Refusal::new(ErrorCode::UnacceptableCredential, "the user name must not be empty");
+        let changes = if name.is_empty() { Err(unnamed()) } else { changes };
         let result = changes.map(|changes| {
             set.extend(changes.set.into_iter().map(|credential| (name.clone(), credential)));
             delete.extend(changes.delete.into_iter().map(|mechanism| (name.clone(), mechanism)));

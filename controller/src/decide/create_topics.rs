@@ -122,6 +122,10 @@ impl<'a> TopicCreator<'a> {
             return Ok(TopicCreation { records: Vec::new(), response });
         }
         self.names.check(&new_topic.name)?;
+        // The checks below resolve configs, which would hold up the metadata writer for a huge request.
+        if new_topic.partition_count.max(1) > self.partitions_left {
+            return Err(self.too_many());
+        }
         let configs = check_configs(self.view, new_topic)?;
         let own = |name: &str| configs.iter().find(|(of, _)| *of == name).map(|(_, value)| *value);
         delivery_rules::check(self.view, &new_topic.name, own, &self.targets)?;

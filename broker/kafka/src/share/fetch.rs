@@ -130,12 +130,14 @@ async fn open_session(
     }
     let session = Arc::new(ShareSession::new(context.server.services.queues.clone(), key.0.clone()));
     let max = context.state.options.groups.share_sessions_max;
-    let opened = context.server.share_sessions().open(key, context.caller.connection, session.clone(), max);
-    if opened.is_err() {
-        // Clients try again at once.
+    let open =
+        || context.server.share_sessions().open(key.clone(), context.caller.connection, session.clone(), max);
+    if open().is_err() {
+        // A client would try again at once, so the request waits and then tries again itself.
         tokio::time::sleep_until(deadline).await;
+        open()?;
     }
-    opened.map(|()| session)
+    Ok(session)
 }
 
 async fn acquire(context: &Context, session: &ShareSession, limits: FetchLimits, outcomes: &mut Outcomes) {
