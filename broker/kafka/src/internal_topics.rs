@@ -1,7 +1,7 @@
 //! CreateTopics for Kafka's internal topics, which provisioning scripts and test fixtures create in advance.
 
 use vltava_broker_core::requests::admin;
-use vltava_broker_services::coordinators::topic::InternalTopic;
+use vltava_broker_services::coordinators::topic::{InternalTopic, TopicSpec};
 use vltava_broker_services::{groups, transactions};
 use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::v1::{CreatedTopic, NewTopic};
@@ -12,8 +12,8 @@ pub fn named(name: &str) -> Option<&'static InternalTopic> {
     [&groups::topic::OFFSETS, &transactions::TOPIC].into_iter().find(|topic| topic.name == name)
 }
 
-/// Only the request's partition count applies. The rest are the cluster's settings, because too few replicas or
-/// another cleanup policy would lose committed offsets and transactions.
+/// The request can choose the partition count, and more replicas. The rest are the cluster's settings, because fewer
+/// replicas or another cleanup policy could lose committed offsets and transactions.
 pub async fn create(
     context: &Context,
     topic: &InternalTopic,
@@ -28,19 +28,23 @@ pub async fn create(
             format!("topic {} already exists", topic.name),
         ));
     }
-    let partitions =
-        Some(requested.partition_count.max(requested.assignments.len() as u32)).filter(|count| *count > 0);
-    if !validate_only {
-        topic.request(state, partitions).await?;
-    }
     let spec = (topic.spec)(&state.options);
+    let partitions = match requested.partition_count.max(requested.assignments.len() as u32) {
+        0 => spec.partitions,
+        count => count,
+    };
+    let assigned = requested.assignments.first().map_or(0, |it| it.brokers.len() as u32);
+    let replicas = spec.replicas.max(requested.replication_factor).max(assigned);
+    if !validate_only {
+        topic.request(state, TopicSpec { partitions, replicas, ..spec }).await?;
+    }
     let image = state.image();
     let created = topic.find(&image);
     Ok(CreatedTopic {
         name: topic.name.to_owned(),
         topic_id: created.map(|it| it.id.to_wire()).unwrap_or_default(),
-        partition_count: created.map_or(partitions.unwrap_or(spec.partitions), |it| it.partition_count()),
-        replication_factor: created.map_or(spec.replicas, |it| it.replication_factor()),
+        partition_count: created.map_or(partitions, |it| it.partition_count()),
+        replication_factor: created.map_or(replicas, |it| it.replication_factor()),
         ..CreatedTopic::default()
     })
 }

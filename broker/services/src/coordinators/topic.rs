@@ -79,7 +79,7 @@ impl InternalTopic {
             return Ok(());
         }
         state.check_current(&image)?;
-        self.request(state, None).await
+        self.request(state, (self.spec)(&state.options)).await
     }
 
     /// Has the controller add replicas as brokers join. So the topic of a cluster that is just starting, or
@@ -98,7 +98,7 @@ impl InternalTopic {
             };
             if self.find(&image).filter(is_leader).is_some_and(|topic| image.lacks_replicas(topic, replicas))
             {
-                match self.request(&state, None).await {
+                match self.request(&state, (self.spec)(&state.options)).await {
                     Ok(()) => is_logged = false,
                     Err(refusal) if std::mem::replace(&mut is_logged, true) => {
                         tracing::debug!(%refusal, "{name} still can't be given more replicas");
@@ -119,14 +119,14 @@ impl InternalTopic {
         }
     }
 
-    /// Requests the topic as this broker's options specify it, optionally with another number of partitions.
-    pub async fn request(&self, state: &BrokerState, partition_count: Option<u32>) -> Result<(), Refusal> {
-        let TopicSpec { partitions, replicas, configs } = (self.spec)(&state.options);
+    /// Has the controller create the topic, or add the replicas that it lacks.
+    pub async fn request(&self, state: &BrokerState, spec: TopicSpec) -> Result<(), Refusal> {
+        let TopicSpec { partitions, replicas, configs } = spec;
         let request = CreateInternalTopicRequest {
             broker_id: state.node_id.get(),
             broker_epoch: state.broker_epoch().get(),
             name: self.name.to_owned(),
-            partition_count: partition_count.unwrap_or(partitions),
+            partition_count: partitions,
             replication_factor: replicas,
             configs: configs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
         };
