@@ -44,7 +44,9 @@ class Group:
 
 
 def read_results(file: Path) -> list[Result]:
-    return [Result(*line.split("\t")) for line in file.read_text().splitlines()] if file.exists() else []
+    """A test counts once, even if two runs have shared the file."""
+    results = [Result(*line.split("\t")) for line in file.read_text().splitlines()] if file.exists() else []
+    return list({result.name: result for result in results}.values())
 
 
 def read_groups(file: Path) -> list[Group]:

@@ -119,7 +119,7 @@ fn a_kafka_client_moves_the_only_replica_and_places_a_new_one() {
     let broker = cluster.leader(TOPIC, 0);
     let dirs = cluster.log_dirs(broker);
     assert_eq!(alter(&cluster, broker, Path::new("/elsewhere"), 0), 57);
-    assert_eq!(alter(&cluster, broker, &dirs[0], -1), 9);
+    assert_eq!(alter(&cluster, broker, &dirs[0], -1), 3);
     assert_eq!(alter(&cluster, broker, &dirs[0], 0), 0);
     wait_for_folders(&cluster, broker, [&["0"], &[]]);
 

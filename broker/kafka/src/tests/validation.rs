@@ -1,5 +1,7 @@
 //! Mistakes in requests that Kafka reports, and responses whose shape tools rely on.
 
+#![allow(clippy::needless_update, reason = "some requests have few fields")]
+
 use vltava_access::Caller;
 use vltava_broker_core::requests::{Operation, Resource};
 use vltava_model::ErrorCode::*;

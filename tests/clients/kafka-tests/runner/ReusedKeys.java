@@ -17,8 +17,9 @@ import java.util.concurrent.atomic.AtomicInteger;
 
 /** Lets all tests share their RSA keys, whose generation would take most of a TLS test's time. */
 public final class ReusedKeys extends KeyPairGeneratorSpi {
-    /** The index of the next key. The keys within one test differ. */
+    /** The index of the next key. Each test begins at 0. */
     static final AtomicInteger NEXT = new AtomicInteger();
+    private static final int KEYS = 32;
 
     private int bits = 2048;
 
@@ -35,7 +36,7 @@ public final class ReusedKeys extends KeyPairGeneratorSpi {
 
     @Override
     public KeyPair generateKeyPair() {
-        Path file = Path.of(System.getProperty("vltava.keys"), bits + "-" + NEXT.getAndIncrement());
+        Path file = Path.of(System.getProperty("vltava.keys"), bits + "-" + NEXT.getAndIncrement() % KEYS);
         try {
             if (!Files.exists(file)) {
                 generateInto(file);

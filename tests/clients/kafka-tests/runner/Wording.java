@@ -3,10 +3,10 @@ package vltava;
 import java.util.regex.Pattern;
 import net.bytebuddy.asm.Advice;
 
-/** Lets a test continue after another error message, epoch or heartbeat interval, so that its remaining checks run. It still fails. */
+/** Lets a test continue after another error message, epoch, heartbeat interval or assignment version, so that its remaining checks run. It still fails. */
 public final class Wording {
     private static final Pattern FREE_FIELD = Pattern.compile("(?s)([eE]rrorMessage|statusDetail)=(null|'.*?'(?=, \\w+=|\\)))"
-        + "|(heartbeatIntervalMs|(member|group|assignment|endpointInformation)Epoch)=\\d+");
+        + "|(heartbeatIntervalMs|(member|group|assignment|endpointInformation)Epoch)=\\d+|assignment=\\[0, \\d");
     private static final Pattern SENTENCE = Pattern.compile(".*\\p{Alpha}+ \\p{Lower}+ \\p{Lower}+.*");
 
     private Wording() {}

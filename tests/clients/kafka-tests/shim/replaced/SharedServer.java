@@ -33,7 +33,7 @@ public class SharedServer {
     }
 
     public MetadataLoader loader() {
-        return new MetadataStandIns(node).loader();
+        return node.isRunning() ? new MetadataStandIns(node).loader() : null;
     }
 
     public void stopForBroker() {}
