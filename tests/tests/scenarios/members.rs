@@ -81,6 +81,7 @@ fn a_group_has_configs_of_its_own() {
         values,
         [
             ("consumer.assignment.interval.ms", Some("1000"), 5),
+            ("consumer.assignor.offload.enable", Some("true"), 5),
             ("consumer.heartbeat.interval.ms", Some("150"), 8),
             ("consumer.session.timeout.ms", Some("45000"), 5),
         ]
