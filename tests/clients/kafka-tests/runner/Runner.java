@@ -85,7 +85,10 @@ public final class Runner implements TestExecutionListener, ExecutionCondition {
         List<Throwable> causes = Stream.iterate(result.getThrowable().orElse(null), Objects::nonNull, Throwable::getCause).toList();
         Optional<Throwable> missing = causes.stream().filter(it -> it instanceof NeedsInternals || it instanceof NoSuchMethodError).findFirst();
         String late = CurrentTest.LATE_FAILURES.stream().sorted().collect(Collectors.joining("; "));
-        if (result.getStatus() == TestExecutionResult.Status.ABORTED) {
+        // A panic or a signal takes precedence, so that an expected failure cannot hide it.
+        if (late.matches("(?s).*ended with exit code 1\\d\\d.*")) {
+            record(name, "failed", "a node crashed");
+        } else if (result.getStatus() == TestExecutionResult.Status.ABORTED) {
             record(name, "skipped", causes.get(0).toString());
         } else if (missing.isPresent()) {
             record(name, "failed", "needs " + missing.get().getMessage().replaceAll(".*\\.(\\w+\\.[\\w$]+)\\(.*", "$1"));
