@@ -25,20 +25,19 @@ const CONCURRENT_DELETIONS: usize = 64;
 /// The replica id with which tools ask for the offsets of this replica's log, even if it is a follower's.
 const DEBUGGING_REPLICA_ID: i32 = -2;
 
-/// Converts a timestamp. Negative ones are Kafka's special values, which later versions have added one by one.
-fn parse_timestamp(timestamp: i64, version: i16) -> Result<OffsetSpec, Refusal> {
-    match (timestamp, version) {
-        (0.., _) => Ok(OffsetSpec::Timestamp(timestamp)),
-        (-1, _) => Ok(OffsetSpec::Latest),
-        (-2, _) => Ok(OffsetSpec::Earliest),
-        (-3, 7..) => Ok(OffsetSpec::MaxTimestamp),
-        (-4, 8..) => Ok(OffsetSpec::EarliestLocal),
-        (-5, 9..) => Ok(OffsetSpec::LatestTiered),
-        (-6, 11..) => Ok(OffsetSpec::EarliestPendingUpload),
-        _ => Err(Refusal::new(
-            ErrorCode::UnsupportedVersion,
-            format!("timestamp {timestamp} is invalid in version {version}"),
-        )),
+/// Converts a timestamp. Negative ones are Kafka's special values, which every version accepts here.
+fn parse_timestamp(timestamp: i64) -> Result<OffsetSpec, Refusal> {
+    match timestamp {
+        -1 => Ok(OffsetSpec::Latest),
+        -2 => Ok(OffsetSpec::Earliest),
+        -3 => Ok(OffsetSpec::MaxTimestamp),
+        -4 => Ok(OffsetSpec::EarliestLocal),
+        -5 => Ok(OffsetSpec::LatestTiered),
+        -6 => Ok(OffsetSpec::EarliestPendingUpload),
+        other if other < 0 => {
+            Err(Refusal::new(ErrorCode::InvalidRequest, format!("timestamp {other} is invalid")))
+        }
+        other => Ok(OffsetSpec::Timestamp(other)),
     }
 }
 
@@ -86,7 +85,7 @@ async fn find(
         topic,
         partition(requested.partition_index)?,
     )?;
-    let at = parse_timestamp(requested.timestamp, context.version)?;
+    let at = parse_timestamp(requested.timestamp)?;
     if replica_id == DEBUGGING_REPLICA_ID
         && let Some(found) = offsets::find_in_replica(handle.shared(), at)
     {
