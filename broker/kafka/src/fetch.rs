@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vltava_broker_core::request_memory::MemoryPermit;
 use vltava_broker_core::requests::read::{
     self, DeferredRead, DeferredReads, Isolation, Limits, Position, ReadRole, ReadWait, Slice,
 };
@@ -58,6 +59,18 @@ impl ResolvedTargets {
     fn len(&self) -> usize {
         self.positions.len() + self.immediate.len()
     }
+}
+
+/// What a fetch has read when its wait ends.
+struct FetchedRecords {
+    resolved: ResolvedTargets,
+    /// One result for each of the resolved positions.
+    slices: Vec<Result<Slice, Refusal>>,
+    /// The reads that happen only while the response is sent.
+    deferred: DeferredReads,
+    permit: Option<MemoryPermit>,
+    /// The bytes that the memory budget has allowed.
+    granted: usize,
 }
 
 /// Responds when `min_bytes` are available or `max_wait_ms` has passed.
@@ -160,7 +173,7 @@ fn forgotten_partitions(request: &mut FetchRequest) -> Vec<PartitionKey> {
     partitions
 }
 
-/// One response for each target, in order. Parked partitions that change during the wait become targets too.
+/// One response for each target, in order.
 async fn read(
     context: &Context,
     opened: &mut FetchContext<'_>,
@@ -168,16 +181,34 @@ async fn read(
     isolation: Isolation,
 ) -> Vec<TargetResponse> {
     let client = ClientLocation { rack: &request.rack_id, listener: &context.caller.listener };
+    let mut records = wait_for_records(context, opened, client, isolation, limits(context, request)).await;
+    prepare_batches(context, &mut records).await;
+    charge(context, client, &mut records);
+    respond(context, opened, records)
+}
+
+/// The client's limits, reduced to those of the broker and of the client's quota.
+fn limits(context: &Context, request: &FetchRequest) -> Limits {
     let wait = Duration::from_millis(request.max_wait_ms.max(0) as u64).min(MAX_WAIT);
     let burst = context.caller.access.burst_limit(QuotaKey::ConsumerByteRate, &context.caller);
-    let mut limits = Limits {
+    Limits {
         min_bytes: request.min_bytes.max(0) as usize,
         // The cast saturates.
         max_bytes: (request.max_bytes.max(0) as usize)
             .min(context.state.options.fetch_max_bytes.min(MAX_BYTES))
             .min(burst.map_or(MAX_BYTES, |most| most as usize)),
         deadline: Instant::now() + wait,
-    };
+    }
+}
+
+/// Reads until the limits are met. Parked partitions that change during the wait become targets too.
+async fn wait_for_records(
+    context: &Context,
+    opened: &mut FetchContext<'_>,
+    client: ClientLocation<'_>,
+    isolation: Isolation,
+    mut limits: Limits,
+) -> FetchedRecords {
     let mut permit = None;
     let mut granted = 0;
     let mut grant = |bytes| {
@@ -191,7 +222,7 @@ async fn read(
     let mut wait = ReadWait::new(opened.changed.clone());
     // A request without partitions ends a session.
     let mut may_wait = !opened.targets.is_empty() || opened.changed.is_some();
-    let mut slices = loop {
+    let slices = loop {
         resolve_all(context, client, &opened.targets[resolved.len()..], isolation, &mut resolved).await;
         if !may_wait || !resolved.immediate.is_empty() {
             limits.min_bytes = 0;
@@ -210,20 +241,41 @@ async fn read(
             wait = ReadWait::default();
         }
     };
-    let ResolvedTargets { positions, mut immediate } = resolved;
+    FetchedRecords { resolved, slices, deferred, permit, granted }
+}
+
+/// Removes the batches without records, and puts a placeholder where a deferred read will be sent.
+async fn prepare_batches(context: &Context, records: &mut FetchedRecords) {
+    let FetchedRecords { resolved, slices, deferred, granted, .. } = records;
     let deferred_bytes: usize = deferred.values().map(DeferredRead::bytes).sum();
-    empty_batches::omit(&context.state, context.version, &positions, &mut slices, granted, deferred_bytes)
-        .await;
-    for (index, planned) in deferred {
+    empty_batches::omit(
+        &context.state,
+        context.version,
+        &resolved.positions,
+        slices,
+        *granted,
+        deferred_bytes,
+    )
+    .await;
+    for (index, planned) in std::mem::take(deferred) {
         if let Ok(slice) = &mut slices[index] {
             slice.bytes = context.defer(planned);
         }
     }
-    let bytes = slices.iter().flatten().map(|slice| slice.bytes.len()).sum();
-    context.hold_memory(permit, bytes);
+}
+
+/// Counts the response's bytes against the memory budget and the quota, and in the metrics.
+fn charge(context: &Context, client: ClientLocation<'_>, records: &mut FetchedRecords) {
+    let bytes = records.slices.iter().flatten().map(|slice| slice.bytes.len()).sum();
+    context.hold_memory(records.permit.take(), bytes);
     context.record_usage(QuotaKey::ConsumerByteRate, bytes as f64);
     context.state.metrics.racks.sent_to_consumer(&context.state.image.load(), client.rack, bytes as u64);
-    let mut slices = positions.iter().zip(slices);
+}
+
+/// Merges the records with the immediate responses, and parks the partitions that have been read to their end.
+fn respond(context: &Context, opened: &FetchContext<'_>, records: FetchedRecords) -> Vec<TargetResponse> {
+    let ResolvedTargets { positions, mut immediate } = records.resolved;
+    let mut slices = positions.iter().zip(records.slices);
     let responses = opened.targets.iter().enumerate().map(|(place, target)| {
         let mut trigger = None;
         let mut data = immediate.remove(&place).unwrap_or_else(|| {
