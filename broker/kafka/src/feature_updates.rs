@@ -23,15 +23,18 @@ pub async fn handle(context: &Context, request: UpdateFeaturesRequest) -> Update
 }
 
 fn check(level: Level, update: &FeatureUpdateKey) -> Result<(), Refusal> {
-    let current = versions::finalized_level(level, &update.feature);
+    let current = versions::finalized_level(level, &update.feature).unwrap_or(0);
     if update.max_version_level == current {
         return Ok(());
     }
-    let message = format!(
-        "{:.100} is at level {current} and cannot be changed by itself: features are never disabled, and \
-         `vltava upgrade finalize` enables all that the nodes support",
-        update.feature
-    );
+    let feature = &update.feature;
+    let message = match versions::finalized_level(Level::HIGHEST, feature) {
+        None => format!("there is no feature {feature:.100}: `kafka-features.sh describe` lists them"),
+        Some(_) => format!(
+            "{feature} is at level {current} and cannot be changed by itself: features are never disabled, and \
+             `vltava upgrade finalize` enables all that the nodes support"
+        ),
+    };
     Err(Refusal::new(ErrorCode::InvalidUpdateVersion, message))
 }
 
@@ -52,5 +55,15 @@ mod tests {
         assert_eq!(update(Level::STREAMS_GROUPS, 1), Ok(()));
         assert_eq!(update(Level::STREAMS_GROUPS, 0), Err(ErrorCode::InvalidUpdateVersion));
         assert_eq!(update(Level::TRANSACTIONS, 1), Err(ErrorCode::InvalidUpdateVersion));
+    }
+
+    #[test]
+    fn a_misspelt_feature_is_not_blamed_on_an_upgrade() {
+        let update = FeatureUpdateKey {
+            feature: "stream.version".to_owned(),
+            max_version_level: 1,
+            ..Default::default()
+        };
+        assert!(check(Level::HIGHEST, &update).unwrap_err().message.starts_with("there is no feature"));
     }
 }

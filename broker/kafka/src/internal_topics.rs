@@ -29,14 +29,12 @@ pub async fn create(
         ));
     }
     let spec = (topic.spec)(&state.options);
-    let partitions = match requested.partition_count.max(requested.assignments.len() as u32) {
-        0 => spec.partitions,
-        count => count,
-    };
-    let assigned = requested.assignments.first().map_or(0, |it| it.brokers.len() as u32);
-    let replicas = spec.replicas.max(requested.replication_factor).max(assigned);
+    check(requested, &spec)?;
+    let partitions = if requested.partition_count == 0 { spec.partitions } else { requested.partition_count };
+    let replicas = spec.replicas.max(requested.replication_factor);
     if !validate_only {
         topic.request(state, TopicSpec { partitions, replicas, ..spec }).await?;
+        context.caller.log_change("create_topics", topic.name, &format!("{partitions} partitions"));
     }
     let image = state.image();
     let created = topic.find(&image);
@@ -47,4 +45,46 @@ pub async fn create(
         replication_factor: created.map_or(replicas, |it| it.replication_factor()),
         ..CreatedTopic::default()
     })
+}
+
+/// Refuses what the request would not get.
+fn check(requested: &NewTopic, spec: &TopicSpec) -> Result<(), Refusal> {
+    let topic = &requested.name;
+    if !requested.assignments.is_empty() {
+        let message =
+            format!("the cluster places {topic} itself: omit the assignment, and reassign it afterwards");
+        return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+    }
+    for (name, value) in &requested.configs {
+        if !spec.configs.iter().any(|(own_name, own_value)| own_name == name && own_value == value) {
+            let message =
+                format!("{topic} is created with the cluster's settings: omit the config {name:.100}");
+            return Err(Refusal::new(ErrorCode::InvalidConfig, message));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn configs_and_assignments_that_would_be_ignored_are_refused() {
+        let spec = TopicSpec {
+            partitions: 50,
+            replicas: 3,
+            configs: vec![("cleanup.policy", "compact".to_owned())],
+        };
+        let code = |topic| check(&topic, &spec).err().map(|refusal| refusal.code);
+        let with = |name: &str, value: &str| NewTopic {
+            configs: [(name.into(), value.into())].into(),
+            ..NewTopic::default()
+        };
+        assert_eq!(code(with("cleanup.policy", "compact")), None);
+        assert_eq!(code(with("cleanup.policy", "delete")), Some(ErrorCode::InvalidConfig));
+        assert_eq!(code(with("retention.ms", "1")), Some(ErrorCode::InvalidConfig));
+        let placed = NewTopic { assignments: vec![Default::default()], ..NewTopic::default() };
+        assert_eq!(code(placed), Some(ErrorCode::InvalidReplicaAssignment));
+    }
 }

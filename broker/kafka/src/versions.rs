@@ -84,9 +84,9 @@ fn features(level: Level) -> impl Iterator<Item = &'static (&'static str, i16, i
     })
 }
 
-/// The level of one of Kafka's features, which is 0 if it is unknown or not enabled yet.
-pub fn finalized_level(level: Level, feature: &str) -> i16 {
-    features(level).find(|(name, ..)| *name == feature).map_or(0, |(.., max)| *max)
+/// The level of one of Kafka's features, if it is known and enabled.
+pub fn finalized_level(level: Level, feature: &str) -> Option<i16> {
+    features(level).find(|(name, ..)| *name == feature).map(|(.., max)| *max)
 }
 
 /// The APIs of a cluster at this level.

@@ -351,6 +351,14 @@ fn the_journal_age_is_recorded_only_when_every_node_knows_it() {
 }
 
 #[test]
+fn a_group_config_without_an_effect_is_recorded_only_when_every_node_knows_it() {
+    for (level, is_accepted) in [(Level::DYNAMIC_LIMITS, false), (Level::IGNORED_GROUP_CONFIGS, true)] {
+        let alter = request(ConfigResource::Group, "workers", &[("share.assignment.interval.ms", "0")], &[]);
+        assert_eq!(alter_configs::decide(&Cluster::at(level).view(), &alter).is_ok(), is_accepted, "{level}");
+    }
+}
+
+#[test]
 fn the_end_of_a_restore_raises_the_leader_epoch_above_the_old_clusters() {
     let mut cluster = Cluster::of(&[1]);
     let topic = cluster.topic("t", &[&[1]], &[("restore.in.progress", "true")]);

@@ -56,7 +56,7 @@ impl ConsumerGroup {
             if consumer_protocol::has_user_data(&member.assignment)
                 && !member.protocols.iter().any(|it| STANDARD_ASSIGNORS.contains(&&*it.name))
             {
-                return refuse("they use a custom assignor: switch them to a standard one first");
+                return refuse("they use a custom assignor: stop them first, or use another group id");
             }
             let mut topics = subscription.topics;
             topics.sort_unstable();
