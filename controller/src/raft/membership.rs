@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ChangeMembers;
+use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 use vltava_model::{ClusterId, DirectoryId, ErrorCode, NodeId};
@@ -428,8 +429,7 @@ impl Members {
         let changed = tokio::time::timeout(COMMIT_TIMEOUT, self.raft.change_membership(change, retain)).await;
         match changed {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) if error.forward_to_leader().is_some() => Err(not_leader()),
-            Ok(Err(error)) => Err(Refusal::new(ErrorCode::InvalidRequest, error.to_string())),
+            Ok(Err(error)) => Err(refusal_of(error)),
             Err(_) => Err(Refusal::new(
                 ErrorCode::RequestTimedOut,
                 "no quorum confirmed the change in time; see `vltava quorum describe`",
@@ -517,6 +517,21 @@ pub(super) fn incoming_successor(metrics: &Metrics) -> Option<VoterId> {
     new.difference(old).find(|added| old.iter().any(|voter| voter.node == added.node)).copied()
 }
 
+fn refusal_of(error: RaftError<VoterId, ClientWriteError<VoterId, VoterNode>>) -> Refusal {
+    match error {
+        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => not_leader(),
+        // Raft has stopped, possibly after it replicated the change.
+        RaftError::Fatal(fatal) => {
+            Refusal::new(ErrorCode::RequestTimedOut, format!("{fatal}; see `vltava quorum describe`"))
+        }
+        // A change that timed out can still be uncommitted when its client retries.
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(
+            _,
+        ))) => busy(),
+        RaftError::APIError(error) => invalid(error.to_string()),
+    }
+}
+
 fn busy() -> Refusal {
     Refusal::new(
         ErrorCode::ThrottlingQuotaExceeded,
@@ -542,5 +557,19 @@ async fn run_detached<T: Send + 'static, E: From<Refusal> + Send + 'static>(
             Err(Refusal::new(ErrorCode::UnknownServerError, format!("the change was aborted: {error}"))
                 .into())
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_change_can_be_retried_unless_it_is_invalid() {
+        use openraft::error::{EmptyMembership, Fatal, InProgress};
+        let refused = |error: ChangeMembershipError<_>| refusal_of(RaftError::APIError(error.into())).code;
+        assert_eq!(refused(InProgress { committed: None, membership_log_id: None }.into()), busy().code);
+        assert_eq!(refused(EmptyMembership {}.into()), ErrorCode::InvalidRequest);
+        assert_eq!(refusal_of(Fatal::Stopped.into()).code, ErrorCode::RequestTimedOut);
     }
 }
