@@ -11,6 +11,11 @@ pub const PURE: FunctionFlags = FunctionFlags::SQLITE_UTF8.union(FunctionFlags::
 type Unary = fn(f64) -> f64;
 type Binary = fn(f64, f64) -> f64;
 
+unsafe extern "C" {
+    /// `f64::asinh` calls `hypot`, whose current symbol version needs glibc 2.35. RHEL 9 has 2.34.
+    safe fn asinh(x: f64) -> f64;
+}
+
 const ROUNDING: [(&str, Unary); 4] =
     [("ceil", f64::ceil), ("ceiling", f64::ceil), ("floor", f64::floor), ("trunc", f64::trunc)];
 
@@ -18,7 +23,7 @@ const UNARY: &[(&str, Unary)] = &[
     ("acos", f64::acos),
     ("acosh", f64::acosh),
     ("asin", f64::asin),
-    ("asinh", f64::asinh),
+    ("asinh", |x| asinh(x)),
     ("atan", f64::atan),
     ("atanh", f64::atanh),
     ("cos", f64::cos),
