@@ -163,8 +163,7 @@ fn check_quorum(
 }
 
 fn host_name() -> CliResult<String> {
-    let name = fs::read_to_string("/proc/sys/kernel/hostname")
-        .map_err(|error| CliError::failed(format!("cannot read the host name from /proc: {error}")))?;
+    let system = rustix::system::uname();
     let hosts = match fs::read("/etc/hosts") {
         Ok(hosts) => hosts,
         // Without the file, the host has no longer name.
@@ -175,7 +174,7 @@ fn host_name() -> CliResult<String> {
             )));
         }
     };
-    Ok(canonical_name(name.trim(), &String::from_utf8_lossy(&hosts)).to_owned())
+    Ok(canonical_name(&system.nodename().to_string_lossy(), &String::from_utf8_lossy(&hosts)).to_owned())
 }
 
 /// Kafka advertises the canonical name, which is the only one that other pods of a StatefulSet can resolve.

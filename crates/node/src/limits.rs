@@ -9,6 +9,9 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 /// Used if the system sets no limit.
 const UNLIMITED: u64 = 1 << 20;
 
+/// `OPEN_MAX` of macOS, which reports no hard limit but can refuse a soft limit above this.
+const MACOS_FILES_MAX: u64 = 10_240;
+
 /// The number of file descriptors for everything except log files and client connections: journals, metadata,
 /// listeners, the runtime, connections to other nodes, removed files, and files that are open only for a
 /// moment.
@@ -38,7 +41,7 @@ impl Descriptors {
 pub fn raise_open_files() -> Option<u64> {
     let mut limit = getrlimit(Resource::Nofile);
     let before = limit.current;
-    limit.current = limit.maximum;
+    limit.current = limit.maximum.or(before.map(|before| before.max(MACOS_FILES_MAX)));
     match setrlimit(Resource::Nofile, limit) {
         Ok(()) => getrlimit(Resource::Nofile).current,
         Err(error) => {
@@ -55,6 +58,7 @@ pub fn raise_open_files() -> Option<u64> {
 /// Turns off transparent huge pages for this process. With pages of 2 MiB, an allocator that uses a little of
 /// many pages has all of them in memory: three times the memory of an idle node.
 pub fn refuse_huge_pages() {
+    #[cfg(target_os = "linux")]
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::warn!(%error, "cannot disable transparent huge pages: the node may use more memory than it needs");
     }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::buffer::spare_capacity;
-use rustix::fs::{FallocateFlags, FlockOperation};
+use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 
 use super::hang_detection::tracked;
@@ -252,12 +252,19 @@ impl StorageFile for RealFile {
 }
 
 /// Allocates space beyond the file's end, if the file system can.
+#[cfg(target_os = "linux")]
 fn preallocate(file: &File, from: u64, to: u64) -> io::Result<()> {
-    let allocate = || rustix::fs::fallocate(file, FallocateFlags::KEEP_SIZE, from, to - from);
+    let allocate = || rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, from, to - from);
     match rustix::io::retry_on_intr(allocate) {
         Ok(()) | Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => Ok(()),
         Err(error) => Err(error.into()),
     }
+}
+
+/// Other systems would also extend the file, although callers rely on its length.
+#[cfg(not(target_os = "linux"))]
+fn preallocate(_file: &File, _from: u64, _to: u64) -> io::Result<()> {
+    Ok(())
 }
 
 /// Turns off copy-on-write for a new file on btrfs: there, overwriting a preallocated block would need a free

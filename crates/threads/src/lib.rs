@@ -23,6 +23,7 @@ mod lock;
 mod notifier;
 #[cfg(feature = "runtime")]
 mod offload;
+#[cfg_attr(not(target_os = "linux"), path = "preemptible_fallback.rs")]
 mod preemptible;
 pub mod queue;
 mod simulator;

@@ -4,11 +4,7 @@ use std::fs::File;
 use std::io::{self, Seek, Write};
 use std::time::Duration;
 
-use rustix::fs::{MemfdFlags, memfd_create};
-use rustix::process::{
-    Pid, Signal, getpid, getppid, kill_process_group, set_parent_process_death_signal,
-    test_kill_process_group,
-};
+use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 use tokio::process::{Child, Command};
 
 use super::reaper::Reaper;
@@ -28,18 +24,11 @@ pub struct ProcessGroup<'a> {
 impl<'a> ProcessGroup<'a> {
     pub fn spawn(mut command: Command, input: &[u8], reaper: &'a Reaper) -> io::Result<Self> {
         // With a pipe, the worker's death would look like the end of a shorter value.
-        let mut file = File::from(memfd_create("vltava-record", MemfdFlags::CLOEXEC)?);
+        let mut file = anonymous_file()?;
         file.write_all(input)?;
         file.rewind()?;
-        let worker = getpid();
-        // SAFETY: The closure only makes system calls, and allocates nothing.
-        unsafe {
-            command.pre_exec(move || {
-                // The signal is tied to the spawning thread. The runtime's workers live as long as the process.
-                set_parent_process_death_signal(Some(Signal::KILL))?;
-                if getppid() == Some(worker) { Ok(()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
-            });
-        }
+        #[cfg(target_os = "linux")]
+        end_with_worker(&mut command);
         // In a process group of its own, Ctrl-C does not reach it.
         let child = command.stdin(file).process_group(0).spawn()?;
         let id = child.id().and_then(|id| Pid::from_raw(id.cast_signed())).expect("nobody has waited for it");
@@ -74,5 +63,30 @@ impl Drop for ProcessGroup<'_> {
             self.signal(Signal::KILL);
         }
         self.reaper.remove(self.id);
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn anonymous_file() -> io::Result<File> {
+    Ok(rustix::fs::memfd_create("vltava-record", rustix::fs::MemfdFlags::CLOEXEC)?.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn anonymous_file() -> io::Result<File> {
+    tempfile::tempfile()
+}
+
+/// Other systems have no parent-death signal, and rely on the [`Reaper`] alone.
+#[cfg(target_os = "linux")]
+fn end_with_worker(command: &mut Command) {
+    use rustix::process::{getpid, getppid, set_parent_process_death_signal};
+    let worker = getpid();
+    // SAFETY: The closure only makes system calls, and allocates nothing.
+    unsafe {
+        command.pre_exec(move || {
+            // The signal is tied to the spawning thread. The runtime's workers live as long as the process.
+            set_parent_process_death_signal(Some(Signal::KILL))?;
+            if getppid() == Some(worker) { Ok(()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
+        });
     }
 }

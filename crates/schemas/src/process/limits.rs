@@ -13,9 +13,16 @@ pub const MEMORY_VARIABLE: &str = "VLTAVA_DECODER_MEMORY_BYTES";
 pub const CPU_SECONDS_MAX: u8 = 5;
 
 pub fn apply(priority: Priority) -> io::Result<()> {
+    apply_for_system(priority)?;
+    lower(Resource::Core, 0)?;
+    // The socket is open, and nothing else is needed.
+    lower(Resource::Nofile, 0)
+}
+
+#[cfg(target_os = "linux")]
+fn apply_for_system(priority: Priority) -> io::Result<()> {
     let memory_bytes = std::env::var(MEMORY_VARIABLE).ok().and_then(|text| text.parse().ok());
     lower(Resource::Data, memory_bytes.unwrap_or(MEMORY_BYTES_MAX))?;
-    lower(Resource::Core, 0)?;
     rustix::thread::set_name(c"vltava-decoder")?;
     // Offers this process to the OOM killer before the node. A chroot may lack /proc, and the memory limit holds anyway.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
@@ -26,8 +33,16 @@ pub fn apply(priority: Priority) -> io::Result<()> {
         // Some sandboxes have no scheduling classes.
         rustix::process::nice(19)?;
     }
-    // The socket is open, and nothing else is needed.
-    lower(Resource::Nofile, 0)
+    Ok(())
+}
+
+/// macOS refuses memory limits, so only the CPU time limit stops a decoder there.
+#[cfg(not(target_os = "linux"))]
+fn apply_for_system(priority: Priority) -> io::Result<()> {
+    if priority == Priority::Background {
+        rustix::process::nice(19)?;
+    }
+    Ok(())
 }
 
 fn lower(resource: Resource, limit: u64) -> io::Result<()> {
@@ -42,13 +57,6 @@ pub fn restart_cpu_timer() -> io::Result<()> {
         it_value: libc::timeval { tv_sec: CPU_SECONDS_MAX.into(), tv_usec: 0 },
     };
     // SAFETY: `timer` outlives the call, and the pointer for the previous value may be null.
-    let result = unsafe {
-        libc::syscall(
-            libc::SYS_setitimer,
-            libc::ITIMER_PROF,
-            &raw const timer,
-            std::ptr::null_mut::<libc::itimerval>(),
-        )
-    };
+    let result = unsafe { libc::setitimer(libc::ITIMER_PROF, &raw const timer, std::ptr::null_mut()) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

@@ -72,6 +72,7 @@ impl Searches {
         let scan = Scan::new(state.clone(), search, (offsets, deleted_offsets), grant());
         let ((reply, replied), runtime) = (oneshot::channel(), Handle::current());
         let work = move || {
+            #[cfg(target_os = "linux")]
             yield_to_other_threads();
             let result = scan.run(&runtime, &|| reply.is_closed());
             drop(turn);
@@ -87,6 +88,7 @@ impl Searches {
 
 /// Puts the calling thread into the scheduler's idle class, which any other thread preempts at once; a thread that is only nice
 /// first uses up its slice. A process may lack the right to undo it, so no pool lends the thread.
+#[cfg(target_os = "linux")]
 fn yield_to_other_threads() {
     // SAFETY: all zeros are a valid `sched_param`, which outlives the call.
     if unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed()) } != 0 {
