@@ -7,6 +7,10 @@
 //! | `java_properties` | the file format |
 //! | `ca_directory` | a directory of CA certificates |
 //! | `jaas` | login modules with users and passwords, in a property or a file |
+//!
+//! This crate is an internal part of `vltava-client`, and its API can change in any release.
+
+#![doc(hidden)]
 
 mod ca_directory;
 pub mod jaas;

@@ -113,27 +113,38 @@ impl Level {
     /// Dynamic values of `sasl.kerberos.*`, which earlier releases do not know.
     pub const KERBEROS_CONFIGS: Self = Self(5);
     /// A dynamic value of `log.journal.max.age.ms`, which earlier releases do not know.
+    #[doc(hidden)]
     pub const JOURNAL_AGE: Self = Self(6);
     /// The evidence that reveals a reverted disk: stored broker epochs, the voters' progress, the epochs of unclean
     /// elections, and high watermarks that followers defend. Earlier releases maintain none of it.
+    #[doc(hidden)]
     pub const REVERT_DETECTION: Self = Self(6);
     /// A new cluster can record that its topics get three replicas by default.
+    #[doc(hidden)]
     pub const REPLICATED_BY_DEFAULT: Self = Self(6);
     /// The former directory of a partition's only copy, which earlier releases would drop.
+    #[doc(hidden)]
     pub const MISSING_DIRECTORIES: Self = Self(6);
     /// The ids of removed topics: earlier releases could not read such metadata.
+    #[doc(hidden)]
     pub const REMOVED_TOPICS: Self = Self(6);
     /// The repair of lost replicas among the recent ones, a kind that earlier releases do not know.
+    #[doc(hidden)]
     pub const LOST_REPLICA_REPAIRS: Self = Self(6);
     /// The offsets of an accepted loss in the remote store, which earlier releases would drop.
+    #[doc(hidden)]
     pub const TIER_LOSSES: Self = Self(6);
     /// The time at which a mirror created a topic, which earlier releases would drop.
+    #[doc(hidden)]
     pub const COPY_AGES: Self = Self(6);
     /// ACLs for the groups in tokens, which earlier releases would not enforce.
+    #[doc(hidden)]
     pub const TOKEN_GROUPS: Self = Self(6);
     /// An identity provider's signing keys in a broker's log directory.
+    #[doc(hidden)]
     pub const STORED_SIGNING_KEYS: Self = Self(6);
     /// Kafka's group configs without an effect, which earlier releases could not delete.
+    #[doc(hidden)]
     pub const IGNORED_GROUP_CONFIGS: Self = Self(6);
 
     /// The highest that this release can read.

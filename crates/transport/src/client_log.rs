@@ -64,6 +64,7 @@ pub fn admit(address: IpAddr) -> Option<SuppressedCount> {
 }
 
 /// Logs that a connection is refused, with its address and the cause.
+#[doc(hidden)]
 pub fn refused(peer: Option<SocketAddr>, cause: &dyn fmt::Display) {
     let client = peer.map_or_else(|| "?".to_owned(), |peer| peer.to_string());
     match admit(peer.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |peer| peer.ip())) {

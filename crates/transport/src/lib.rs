@@ -4,6 +4,8 @@
 //! [`Connection`] is a TCP stream behind one branch. Encryption is a property of a connection
 //! ([`Listener::with_tls`], [`Dialer::tls`]). Knows neither the services that use a connection nor their
 //! settings.
+//!
+//! This crate is an internal part of `vltava-client`. Only the items that the client's API names are stable.
 
 pub mod client_log;
 mod connection;
@@ -22,13 +24,9 @@ mod web;
 
 pub use connection::{Connection, PeerInfo, TLS_PROBE};
 pub use connection_limits::{ConnectionLimits, ListenerUsage};
-pub use dial::{
-    DialFuture, Dialer, Network, Route, RouteFuture, Router, UNRESOLVED, connect_lazy, dial, install, probe,
-};
+pub use dial::{DialFuture, Dialer, Network, Route, RouteFuture, Router, connect_lazy, dial, install, probe};
 pub use encoded_responses::{EncodedBody, EncodedMessages, WithEncodedMessages};
-pub use grpc_server::{
-    GrpcServer, HEADER_BYTES_MAX, StallHandler, StallVerdict, WindowBudget, parse_timeout,
-};
+pub use grpc_server::{GrpcServer, WindowBudget, parse_timeout};
 pub use lazy_service::LazyService;
 pub use listen::{Accept, Incoming, Listener};
 pub use messages::{MessageSplitBody, WithRequests, WithResponses};
@@ -37,10 +35,16 @@ pub use preface_deadline::PrefaceDeadline;
 pub use response_guards::{GuardedBody, ResponseGuards, WithResponseGuards};
 pub use tls::{
     ClientAuth, ClientTls, ClientTlsOptions, HandshakeMismatch, Pem, ServerTls, ServerTlsOptions,
-    StorePasswords, TlsError, explain_tls_error, parse_certificate, provider as tls_provider,
-    shared_authorities, subject_text, test_handshake, unusable_authorities,
+    StorePasswords, TlsError, parse_certificate, subject_text, test_handshake, unusable_authorities,
 };
-pub use web::{InvalidProxyAddress, InvalidWebAddress, ProxyAddress, WebAddress, WebOptions};
+pub use web::{InvalidWebAddress, WebAddress};
+#[doc(hidden)]
+pub use {
+    dial::UNRESOLVED,
+    grpc_server::{HEADER_BYTES_MAX, StallHandler, StallVerdict},
+    tls::{explain_tls_error, provider as tls_provider, shared_authorities},
+    web::{InvalidProxyAddress, ProxyAddress, WebOptions},
+};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 

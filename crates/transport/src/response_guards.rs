@@ -42,6 +42,7 @@ impl ResponseGuards {
     ///
     /// The response's stream calls this while it is polled, and must then return `Pending`. It is polled again
     /// without a wakeup.
+    #[doc(hidden)]
     pub fn send_encoded(&self, pieces: Vec<Bytes>, guard: impl Send + 'static) {
         let mut frames = into_frames(pieces);
         let last = frames.pop().map(|bytes| with_guards(bytes, vec![Box::new(guard) as Guard]));

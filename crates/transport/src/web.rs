@@ -88,11 +88,13 @@ impl WebAddress {
         self.server.as_str()
     }
 
+    #[doc(hidden)]
     pub fn path(&self) -> &str {
         self.url.path()
     }
 
     /// Whether credentials for one address may be sent to the other.
+    #[doc(hidden)]
     pub fn has_origin_of(&self, other: &Self) -> bool {
         let port =
             |address: &Self| address.server.port_u16().unwrap_or(if address.is_https() { 443 } else { 80 });

@@ -4,6 +4,10 @@
 //! |---|---|
 //! | `client` | requests with this project's TLS settings, size limits and rules for redirects |
 //! | `tokens` | OAuth tokens for a client id and secret |
+//!
+//! This crate is an internal part of `vltava-client`, and its API can change in any release.
+
+#![doc(hidden)]
 
 mod client;
 #[cfg(test)]

@@ -120,9 +120,10 @@ const fn ignored(topic_name: &'static str, example: &'static str, doc: &'static 
 }
 
 macro_rules! keys {
-    ($(#[$about:meta])* $table:ident: $($name:ident = $key:expr;)*) => {
+    ($(#[$about:meta])* $table:ident: $($(#[$attribute:meta])* $name:ident = $key:expr;)*) => {
         $(
             #[doc = concat!("See [`ConfigKey::doc`] of `", stringify!($name), "`.")]
+            $(#[$attribute])*
             pub static $name: ConfigKey = $key;
         )*
 
@@ -357,6 +358,7 @@ keys! {
         "The size to which the journal of a log directory can grow when many partitions are written. It also \
          stays within a quarter of the free disk space, but can always have four files. A start after a crash \
          reads all of it.");
+    #[doc(hidden)]
     LOG_JOURNAL_MAX_AGE_MS = broker("log.journal.max.age.ms", integer(1_000, i64::MAX), "3600000", "6h",
         "How long the journal keeps its copy of a record, in milliseconds, and so how long a deleted record can \
          remain there. When any of its data is this old, the journal is checkpointed and its files are replaced, \
@@ -405,13 +407,16 @@ keys! {
 
 keys! {
     /// The OAuth configs on which all nodes must agree, so a node's config file cannot set them.
+    #[doc(hidden)]
     OAUTH_KEYS:
+    #[doc(hidden)]
     GROUPS_CLAIM = cluster("sasl.oauthbearer.groups.claim.name", ConfigKind::Text, "", "realm_access.roles",
         "The token claim that lists a user's groups, with dots between the names of nested claims. Setting it \
          activates the ACLs of Group: principals. Kafka has no such config.");
 }
 
 /// Whether a config decides whose ACLs apply to a client. Changing it needs the permission to change ACLs.
+#[doc(hidden)]
 pub fn maps_principals(name: &str) -> bool {
     name == KERBEROS_PRINCIPAL_RULES.name() || name == GROUPS_CLAIM.name()
 }

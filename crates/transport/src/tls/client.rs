@@ -100,6 +100,7 @@ impl ClientTls {
     }
 
     /// The settings for the next connection.
+    #[doc(hidden)]
     pub fn config(&self) -> Arc<ClientConfig> {
         self.0.get().config.clone()
     }

@@ -16,10 +16,12 @@ pub struct TlsError {
 }
 
 impl TlsError {
+    #[doc(hidden)]
     pub fn is_not_yet_valid(&self) -> bool {
         matches!(self.problem, Problem::NotYetValid { .. })
     }
 
+    #[doc(hidden)]
     pub fn is_expired(&self) -> bool {
         matches!(self.problem, Problem::Expired { .. })
     }
