@@ -131,3 +131,28 @@ fn groups_return_to_the_newest_backup_that_loses_no_record() {
         json!(["billing", "newcomer"])
     );
 }
+
+/// A backup is dated before it reads the positions, so a job can finish after that date and still be saved as done.
+#[test]
+fn a_job_that_finishes_during_a_backup_runs_again_if_its_result_is_cut_off() {
+    let (_dir, url) = directory();
+    let old = share_groups::single("");
+    create(&old, "results", 1, 1, &[]);
+    configure(&old, WORKERS, &[]);
+    // The second result's timestamp puts it after its backup's date, without a race.
+    for (done, ahead_ms) in [(1, 0), (2, 1_800_000)] {
+        share_groups::produce(&old, "job\n");
+        let result = json!({"value": "done", "timestamp_ms": now_ms() + ahead_ms}).to_string();
+        old.cli_with(&["produce", "results", "--input", "json"], result.as_bytes()).ok();
+        reject(&old, WORKERS, 1);
+        wait_position(&old, WORKERS, (done, 0));
+        backup(&old, "create", &url, &[]).ok();
+    }
+    let until = now_ms().to_string();
+    backup(&old, "create", &url, &[]).ok();
+
+    let new = single("");
+    backup(&new, "restore", &url, &["--until", &until]).ok();
+    assert_eq!(records(&new, "results").len(), 1);
+    wait_position(&new, WORKERS, (1, 1));
+}

@@ -1,4 +1,4 @@
-//! A node's memory stays near its budget, however many gRPC streams one client opens.
+//! A node's memory stays near its budget, however many gRPC streams or pipelined requests its clients have.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,12 +8,16 @@ use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Endpoint;
 use vltava_client::{Client, Consumer, ConsumerOptions, StartAt};
+use vltava_kafka::client::{decode_response, frame_request};
+use vltava_kafka::messages::produce_request;
 use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::{MetadataRequest, ProduceRequest};
 use vltava_tests::Cluster;
 use vltava_tests::fixtures::api::{Api, append};
 use vltava_tests::fixtures::scheduled_delivery::single;
 use vltava_tests::fixtures::support::{RECOVERY, create, wait_in_sync};
+use vltava_tests::fixtures::{inputs, requests};
+use vltava_tests::kafka::Connection;
 
 const TOPIC: &str = "backlog";
 const BUDGET_KIB: u64 = 32 << 10;
@@ -58,6 +62,39 @@ fn one_consumer_of_200_partitions_stays_within_two_budgets() {
         }
     });
     assert_growth_within(&cluster, idle_kib, 2);
+    cluster.assert_healthy();
+}
+
+#[test]
+fn large_pipelined_kafka_requests_stay_within_four_budgets() {
+    const CLIENTS: u32 = 12;
+    const IN_FLIGHT: usize = 40;
+    const VERSION: i16 = 9;
+    let mut cluster = node_with_budget();
+    create(&cluster, TOPIC, CLIENTS, 1, &[]);
+    wait_in_sync(&cluster, TOPIC, CLIENTS, 1);
+    let idle_kib = cluster.peak_memory(1);
+    let port = cluster.node(1).kafka[0];
+    let produce = |partition| {
+        let request = requests::produce(TOPIC, [0; 16], partition, inputs::encoded(&vec![b'x'; 900_000]));
+        let frame = frame_request(VERSION, 1, None, &request).into_vec().concat();
+        let mut connection = Connection::open(port).expect("the node listens");
+        for _ in 0..IN_FLIGHT {
+            connection.send(&frame).expect("the node keeps reading");
+        }
+        for _ in 0..IN_FLIGHT {
+            let frame = connection.receive().expect("the node responds");
+            let (_, response) =
+                decode_response::<produce_request::ProduceRequest>(VERSION, frame).expect("it decodes");
+            assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
+        }
+    };
+    std::thread::scope(|scope| {
+        for partition in 0..CLIENTS.cast_signed() {
+            scope.spawn(move || produce(partition));
+        }
+    });
+    assert_growth_within(&cluster, idle_kib, 4);
     cluster.assert_healthy();
 }
 

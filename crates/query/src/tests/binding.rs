@@ -30,6 +30,17 @@ fn doubtful_names_and_comparisons_cause_warnings() {
 }
 
 #[test]
+fn a_field_hides_an_outer_column_and_an_alias() {
+    let values = [r#"{"id":1,"amount":500}"#, r#"{"id":2,"amount":20000}"#];
+    let topic = Fixture::new([("orders", rows(values.map(|value| ("k", value))))]);
+    let missing = "with wanted(id) as (values (1), (99)) select id from wanted where id not in";
+    for name in ["orders.id", "id"] {
+        assert_eq!(topic.run(&format!("{missing} (select {name} from orders)")), "99");
+    }
+    assert_eq!(topic.run("select (value->>'amount') / 100 as amount from orders where amount > 1000"), "200");
+}
+
+#[test]
 fn rewritten_joins_use_an_index() {
     let shop = Fixture::shop();
     assert_eq!(

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use vltava_model::schema_registry::TOPIC;
+use vltava_tests::fixtures::mirror_cutover::{Sites, catch_up};
 use vltava_tests::fixtures::registry_cluster::{
     assert_read_only, delete_permanently, get, options, register, run, schema, single, write_external,
 };
@@ -205,4 +206,22 @@ fn schemas_that_were_never_mirrored_keep_their_ids_and_can_be_recovered() {
     }
     assert_eq!(get(&standby, 1, "/schemas/ids/1")["schema"], schema("lost"));
     assert_eq!(get(&standby, 1, "/subjects/s/versions/latest")["id"], latest);
+}
+
+#[test]
+fn a_truncation_says_how_to_recover_the_schemas_of_the_surplus() {
+    let sites = Sites::with_options(ClusterOptions { extra: String::new(), ..options(&[Role::Both]) });
+    let Sites { east, west, .. } = &sites;
+    register(east, 1, "s", "common");
+    run(west, "mirror create east --topics .*");
+    catch_up(west, "east");
+    run(west, "mirror failover east --yes");
+    let lost = register(east, 1, "s", "lost");
+    run(east, "mirror create west --topics .*");
+
+    let report = run(east, "mirror resync west --truncate --yes --output json");
+    let advice = report.split('`').find_map(|text| text.strip_prefix("vltava schemas recover "));
+    let arguments = advice.unwrap_or_else(|| panic!("there is no advice in {report}"));
+    run(east, &format!("schemas recover {}", arguments.replace("HOST:PORT", &west.servers())));
+    assert_eq!(get(west, 1, &format!("/schemas/ids/{lost}"))["schema"], schema("lost"));
 }
