@@ -123,11 +123,19 @@ async fn a_silent_broker_is_fenced_and_comes_back() {
 }
 
 pub async fn alter(cluster: &Cluster, configs: &[(&str, &str)]) -> Result<(), String> {
+    request_alter(cluster, configs).await.map_err(|status| detail_of(&status).message)
+}
+
+pub async fn alter_with_retries(cluster: &Cluster, configs: &[(&str, &str)]) {
+    until("a write succeeds", async || harness::unless_retriable(request_alter(cluster, configs).await))
+        .await;
+}
+
+async fn request_alter(cluster: &Cluster, configs: &[(&str, &str)]) -> Result<(), tonic::Status> {
     let set = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let target = ConfigTarget { resource: ConfigResource::Cluster.into(), name: String::new() };
     let request = AlterConfigsRequest { target: Some(target), set, ..AlterConfigsRequest::default() };
-    let altered = cluster.admin().await.alter_configs(request).await;
-    altered.map(drop).map_err(|status| detail_of(&status).message)
+    cluster.admin().await.alter_configs(request).await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,7 +8,7 @@ use vltava_controller::{ControllerHandle, ControllerSettings};
 use vltava_model::{DirectoryId, NodeId};
 use vltava_proto::v1::*;
 
-use crate::brokers::alter;
+use crate::brokers::{alter, alter_with_retries};
 use crate::harness::{Cluster, WithConfigs, settings, until};
 
 /// Longer than a succession takes.
@@ -76,7 +76,7 @@ impl EmptiedVoter {
             let value = seconds.to_string();
             let configs = [("leader.imbalance.check.interval.seconds", value.as_str())];
             // With one voter down, a pause of either other one interrupts a write.
-            until("a write succeeds", async || alter(&self.cluster, &configs).await.ok()).await;
+            alter_with_retries(&self.cluster, &configs).await;
         }
         let others: Vec<_> = (1..=3).filter(|id| *id != self.id).collect();
         for id in &others {
@@ -142,8 +142,8 @@ async fn an_emptied_voter_regains_its_vote_and_the_manual_procedure_still_succee
     let other = voter.id % 3 + 1;
     assert!(voter.add(other).await.unwrap_err().starts_with("DUPLICATE_VOTER"));
     voter.cluster.kill(other).await;
-    until("its vote counts", async || alter(&voter.cluster, &[("self.healing.mode", "off")]).await.ok())
-        .await;
+    // The write needs the new vote.
+    alter_with_retries(&voter.cluster, &[("self.healing.mode", "off")]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

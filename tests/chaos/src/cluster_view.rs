@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use vltava_client::{Admin, Client, ClientError, ClientOptions, Security};
-use vltava_model::{PartitionIndex, TopicId};
+use vltava_model::{ErrorCode, PartitionIndex, TopicId};
 use vltava_proto::v1::{DescribeHealingResponse, DescribeQuorumResponse, RemoveVoterRequest};
 
 /// For a whole query.
@@ -129,10 +129,20 @@ impl ClusterView {
     /// Removes the voter with a controller's old directory id.
     pub fn remove_voter(&self, node: u32, directory: &[u8]) -> Result<(), String> {
         let request = RemoveVoterRequest { node_id: node, directory_id: directory.to_vec().into() };
-        self.query(VOTER_CHANGE_TIMEOUT, self.admin.remove_voter(request)).map(drop)
+        self.change_voters(self.admin.remove_voter(request))
     }
 
     pub fn add_voter(&self, node: u32, address: &str) -> Result<(), String> {
-        self.query(VOTER_CHANGE_TIMEOUT, self.admin.add_voter(node, address)).map(drop)
+        self.change_voters(self.admin.add_voter(node, address))
+    }
+
+    /// Returns only errors that are worth a retry. Any other ends the run.
+    fn change_voters<T>(&self, change: impl Future<Output = Result<T, ClientError>>) -> Result<(), String> {
+        let check = |error: &ClientError| {
+            // An attempt that timed out can have made the change.
+            let is_done = matches!(error.code(), ErrorCode::DuplicateVoter | ErrorCode::VoterNotFound);
+            assert!(error.is_retriable() || is_done, "the voters cannot be changed: {error}");
+        };
+        self.query(VOTER_CHANGE_TIMEOUT, async { change.await.map(drop).inspect_err(check) })
     }
 }

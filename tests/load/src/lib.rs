@@ -46,7 +46,7 @@ pub mod workload;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use vltava_history::event::PartitionRef;
-use vltava_model::{ErrorCode, TopicId};
+use vltava_model::{ErrorClass, ErrorCode, TopicId};
 
 pub use memory_history::{MemoryHistory, RealTimeHarness};
 pub use page::page;
@@ -90,6 +90,14 @@ pub enum RequestError {
 }
 
 impl RequestError {
+    pub fn is_retriable(&self) -> bool {
+        match self {
+            Self::NoResponse(_) => true,
+            Self::Refused(code) => code.class() != ErrorClass::GiveUp,
+            Self::InvalidResponse(_) => false,
+        }
+    }
+
     /// Converts the error code of a response; 0 is `Ok`.
     pub fn check(code: i16) -> Result<(), Self> {
         if code == 0 {

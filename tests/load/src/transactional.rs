@@ -36,7 +36,7 @@ use crate::{RequestError, Topic};
 
 pub(crate) use protocol::ProducerIdentity;
 pub use protocol::Version;
-use protocol::{is_not_executed, is_retriable};
+use protocol::is_not_executed;
 
 /// `transaction.timeout.ms`: after this time, the coordinator aborts a transaction.
 pub const TIMEOUT: Duration = Duration::from_secs(15);
@@ -160,7 +160,7 @@ impl TransactionalProducer {
             // Old versions have no `PRODUCER_FENCED`.
             self.is_fenced |= error == RequestError::Refused(ErrorCode::InvalidProducerEpoch);
             self.check_fenced(&error);
-            if !is_retriable(&error) || Instant::now() + RETRY_BACKOFF >= deadline {
+            if !error.is_retriable() || Instant::now() + RETRY_BACKOFF >= deadline {
                 self.needs_epoch_bump |= may_be_executed;
                 return Err((error, may_be_executed));
             }
@@ -219,7 +219,7 @@ impl TransactionalProducer {
             let timed_out = Err(RequestError::NoResponse("the delivery timeout has expired"));
             let Err(error) = result.unwrap_or(timed_out) else { continue };
             self.check_fenced(&error);
-            if !is_retriable(&error) || Instant::now() + RETRY_BACKOFF >= deadline {
+            if !error.is_retriable() || Instant::now() + RETRY_BACKOFF >= deadline {
                 for PendingBatch { batch_index, may_be_written, .. } in pending_batches {
                     // Even if nothing was written, the sequence has a gap now.
                     self.needs_epoch_bump = true;
@@ -284,7 +284,7 @@ impl TransactionalProducer {
                 Ok(offset) => on_outcome(pending_batches.remove(at).batch_index, Outcome::Ok(offset)),
                 Err(error) => {
                     pending_batches[at].may_be_written = was_maybe_written || !is_not_written(&error);
-                    if worst.as_ref().is_none_or(is_retriable) {
+                    if worst.as_ref().is_none_or(RequestError::is_retriable) {
                         worst = Some(error);
                     }
                     at += 1;
@@ -353,7 +353,7 @@ impl TransactionalProducer {
             let Err(error) = sent else { return Ok(()) };
             self.check_fenced(&error);
             self.needs_epoch_bump |= !matches!(error, RequestError::Refused(_));
-            if !is_retriable(&error) || Instant::now() + RETRY_BACKOFF >= deadline {
+            if !error.is_retriable() || Instant::now() + RETRY_BACKOFF >= deadline {
                 return Err(error);
             }
             tokio::time::sleep(RETRY_BACKOFF).await;

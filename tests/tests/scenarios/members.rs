@@ -11,6 +11,7 @@ use vltava_kafka::messages::list_config_resources_request::ListConfigResourcesRe
 use vltava_model::ErrorCode;
 use vltava_tests::fixtures::members::{Coordinator, GROUP, TOPIC, assigned};
 use vltava_tests::fixtures::support::{RECOVERY, create, three};
+use vltava_tests::fixtures::transactional_producer::is_retriable;
 use vltava_tests::wait;
 
 /// Kafka's config resource type for groups.
@@ -110,7 +111,8 @@ fn commits_go_on_after_a_write_that_failed() {
     let committed =
         wait::until("the next commit", RECOVERY, || match Coordinator::find(&cluster).commit("a", 1, 0, 7) {
             0 => Ok(()),
-            code => Err(format!("error {code}")),
+            code if is_retriable(code) => Err(format!("error {code}")),
+            code => panic!("the commit failed with error {code}"),
         });
     committed.unwrap_or_else(|error| panic!("{error}\n{}", cluster.logs()));
     cluster.assert_healthy();

@@ -6,6 +6,7 @@ use vltava_model::ErrorCode;
 use vltava_tests::fixtures::inputs::encoded;
 use vltava_tests::fixtures::security::{Kafka, PASSWORD, TOPIC, admin, ask, closed, fails, logs};
 use vltava_tests::fixtures::support::{RECOVERY, create};
+use vltava_tests::fixtures::transactional_producer::is_retriable;
 use vltava_tests::{Cluster, wait};
 
 /// Waits until any node logs a line with all these words: changes are logged by the active controller.
@@ -67,6 +68,7 @@ fn users_are_limited_by_acls_and_quotas() {
     // A request over the quota is written, and the next one is delayed.
     let slowed = wait::until("the quota to be exceeded", RECOVERY, || {
         let (code, wait) = kafka.produce(TOPIC, encoded(&[b'x'; 50 << 10]));
+        assert!(code == 0 || is_retriable(code), "error {code}");
         if code == 0 && !wait.is_zero() { Ok(wait) } else { Err(format!("error {code}, {wait:?}")) }
     });
     let (slowed, began) = (slowed.unwrap_or_else(|error| panic!("{error}")), Instant::now());

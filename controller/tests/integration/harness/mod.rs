@@ -337,7 +337,7 @@ impl Cluster {
             };
             let request =
                 CreateTopicsRequest { topics: vec![topic], validate_only: false, topic_ids: Vec::new() };
-            let response = self.admin().await.create_topics(request).await.ok()?.into_inner();
+            let response = unless_retriable(self.admin().await.create_topics(request).await)?.into_inner();
             let created = response.topics.into_iter().next().unwrap();
             match &created.error {
                 None => Some(created),
@@ -525,4 +525,13 @@ fn handle_message(
         Message::Error(error) => return Err(vltava_proto::status::from_detail(error)),
     }
     Ok(())
+}
+
+/// `None` for an error that a client would retry. Any other error fails the test.
+pub fn unless_retriable<T>(result: Result<T, tonic::Status>) -> Option<T> {
+    let check = |status: &tonic::Status| {
+        let refusal = vltava_proto::status::refusal_of(status);
+        assert_ne!(refusal.code.class(), vltava_model::ErrorClass::GiveUp, "{refusal}");
+    };
+    result.inspect_err(check).ok()
 }

@@ -110,6 +110,7 @@ async fn produce(client: Client, inputs: Range<u64>, state: Arc<Mutex<PipelineSt
         let record = || Record::new(INPUT).key(number.to_string()).value(number.to_string());
         while let Err(error) = async { producer.send(record()).await?.await }.await {
             lock(&state).last_error = Some(format!("Producer: {error}"));
+            assert!(error.is_retriable(), "the pipeline's input cannot be written: {error}");
             producer = Producer::new(client.clone(), ProducerOptions::default());
             sleep(RESTART_PAUSE).await;
         }

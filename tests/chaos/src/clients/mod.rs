@@ -93,7 +93,7 @@ async fn commit_log_start(run: &Run, servers: &str, group: String, topic: &Topic
     let invoked = run.now();
     let deadline = Instant::now() + SETUP_TIMEOUT;
     while let Err(error) = member.commit(topic, &offsets).await {
-        if Instant::now() > deadline {
+        if Instant::now() > deadline || !error.is_retriable() {
             return Err(format!("the offsets of {group} can't be initialized: {error}").into());
         }
         tokio::time::sleep(SETUP_BACKOFF).await;

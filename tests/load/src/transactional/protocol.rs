@@ -1,6 +1,6 @@
 //! The versions of the transaction protocol, and what errors mean for a transaction.
 
-use vltava_model::{ErrorClass, ErrorCode};
+use vltava_model::ErrorCode;
 
 use crate::RequestError;
 
@@ -47,14 +47,6 @@ impl Version {
 pub struct ProducerIdentity {
     pub id: i64,
     pub epoch: i16,
-}
-
-pub fn is_retriable(error: &RequestError) -> bool {
-    match error {
-        RequestError::NoResponse(_) => true,
-        RequestError::Refused(code) => code.class() != ErrorClass::GiveUp,
-        RequestError::InvalidResponse(_) => false,
-    }
 }
 
 /// Whether a coordinator that returned this error has certainly stored nothing.

@@ -205,7 +205,7 @@ impl MirrorWorkload {
             loop {
                 match Box::pin(self.settle(topic)).await {
                     Ok(state) => failed += u32::from(state == MirrorState::Failed),
-                    Err(error) if Instant::now() >= deadline => {
+                    Err(error) if Instant::now() >= deadline || !error.is_retriable() => {
                         self.run.report(format!("{topic} does not settle: {error}"))
                     }
                     Err(_) => {

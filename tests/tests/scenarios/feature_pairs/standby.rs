@@ -87,6 +87,7 @@ impl PairMirror {
         let mut last_error = None;
         let checked = async {
             while let Err(error) = topic.check_standby(&admin).await {
+                assert!(error.is_retriable(), "{name} cannot be read on the standby: {error}");
                 last_error = Some(error);
                 sleep(POLL_INTERVAL).await;
             }

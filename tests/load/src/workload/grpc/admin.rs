@@ -150,6 +150,10 @@ impl Administrator {
                 Err(ErrorCode::UnknownTopicOrPartition | ErrorCode::TopicAlreadyExists) => {
                     return self.delete_topic(topic.id).await;
                 }
+                Err(code) if code.class() == vltava_model::ErrorClass::GiveUp => {
+                    self.run.report(format!("{} cannot be restored: {code}", topic.name));
+                    return Ok(());
+                }
                 Err(_) => tokio::time::sleep(RETRY_BACKOFF).await,
             }
         }

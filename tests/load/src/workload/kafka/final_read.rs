@@ -38,7 +38,10 @@ pub async fn read_to_end(run: &Run, topic: &Topic, isolation: Isolation, deadlin
         let mut consumers = [isolation, Isolation::ReadUncommitted]
             .map(|isolation| Consumer::with_isolation(run.kafka_cluster(&name), isolation));
         while let Err(error) = read(run, &name, role, topic, index, &mut consumers, deadline).await {
-            if Instant::now() >= deadline || matches!(error, RequestError::InvalidResponse(_)) {
+            // Retention can overtake the reader, which then starts again, as with `auto.offset.reset`.
+            let is_overtaken =
+                matches!(error, RequestError::Refused(vltava_model::ErrorCode::OffsetOutOfRange));
+            if Instant::now() >= deadline || !(error.is_retriable() || is_overtaken) {
                 run.report(format!("{}-{index} can't be read to its end: {error}", topic.name));
                 break;
             }
@@ -93,7 +96,7 @@ async fn fetch_offsets(run: &Run, topic: &Topic, deadline: Instant) {
     let mut member = Member::new(run.kafka_cluster(&name), PROCESSORS.protocol, PROCESSORS.id, None);
     let indexes: Vec<usize> = (0..topic.partitions.len()).collect();
     while let Err(error) = fetch_committed(run, client, &mut member, topic, &indexes).await {
-        if Instant::now() >= deadline {
+        if Instant::now() >= deadline || !error.is_retriable() {
             return run.report(format!("offsets of {} can't be fetched: {error}", PROCESSORS.id));
         }
         tokio::time::sleep(FETCH_WAIT).await;

@@ -101,7 +101,7 @@ impl Processor<'_> {
         let invoked = self.run.now();
         let partitions = match self.consumer.poll(FETCH_WAIT).await {
             Ok(partitions) => partitions,
-            Err(error @ RequestError::InvalidResponse(_)) => return Err(error),
+            Err(error) if !error.is_retriable() => return Err(error),
             // A partition without a leader is no reason to leave the group.
             Err(_) => {
                 tokio::time::sleep(FETCH_WAIT).await;

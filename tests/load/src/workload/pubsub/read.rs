@@ -44,6 +44,9 @@ impl PubSubWorkload {
         let mut last_error = None;
         let settle = async {
             while let Err(error) = self.read_final_state(&admin).await {
+                if !error.is_retriable() {
+                    return self.run.report(format!("{NAME} cannot be read: {error}"));
+                }
                 last_error = Some(error);
                 sleep(POLL_INTERVAL).await;
             }

@@ -68,7 +68,7 @@ async fn log_ends(run: &Run, topic: &Topic, deadline: Instant) -> Result<Vec<Off
     while ends.len() < topic.partitions.len() {
         match consumer.assign(topic, ends.len(), Start::Latest).await {
             Ok(end) => ends.push(end),
-            Err(error) if Instant::now() >= deadline => return Err(error),
+            Err(error) if Instant::now() >= deadline || !error.is_retriable() => return Err(error),
             Err(_) => tokio::time::sleep(FETCH_WAIT).await,
         }
     }

@@ -56,6 +56,9 @@ pub async fn finish(run: &Run, schedules: &Schedules, deadline: Instant) {
     let mut awaited = String::new();
     let read = async {
         while let Err(error) = read_all(run, schedules, &mut awaited).await {
+            if !error.is_retriable() {
+                return run.report(format!("the deliveries cannot be read: {error}"));
+            }
             awaited = error.to_string();
             tokio::time::sleep(POLL_TIMEOUT).await;
         }
