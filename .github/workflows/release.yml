@@ -16,8 +16,9 @@ jobs:
       - uses: actions/checkout@v5
         with: { persist-credentials: false }
       - run: git config --global --add safe.directory "$PWD"
-      - run: tests/deploy/hosts/require python3 rpm
-      - run: deploy/release
+      - run: tests/deploy/hosts/require python3-venv rpm
+      - run: rustup target add aarch64-unknown-linux-gnu
+      - run: deploy/release --target x86_64-unknown-linux-gnu --target aarch64-unknown-linux-gnu
       - uses: actions/upload-artifact@v4
         with: { name: dist, path: target/dist, if-no-files-found: error }
 
