@@ -29,15 +29,22 @@ pub async fn create(
         ));
     }
     let spec = (topic.spec)(&state.options);
-    check(requested, &spec)?;
+    check(requested, &spec, state.image().brokers().count())?;
     let partitions = if requested.partition_count == 0 { spec.partitions } else { requested.partition_count };
     let replicas = spec.replicas.max(requested.replication_factor);
     if !validate_only {
         topic.request(state, TopicSpec { partitions, replicas, ..spec }).await?;
-        context.caller.log_change("create_topics", topic.name, &format!("{partitions} partitions"));
     }
     let image = state.image();
     let created = topic.find(&image);
+    if let Some(created) = created.filter(|_| !validate_only) {
+        let change = format!(
+            "created, partitions: {}, replicas: {}",
+            created.partition_count(),
+            created.replication_factor()
+        );
+        context.caller.log_change("create_topics", &format!("topic {}", topic.name), &change);
+    }
     Ok(CreatedTopic {
         name: topic.name.to_owned(),
         topic_id: created.map(|it| it.id.to_wire()).unwrap_or_default(),
@@ -48,12 +55,18 @@ pub async fn create(
 }
 
 /// Refuses what the request would not get.
-fn check(requested: &NewTopic, spec: &TopicSpec) -> Result<(), Refusal> {
+fn check(requested: &NewTopic, spec: &TopicSpec, brokers: usize) -> Result<(), Refusal> {
     let topic = &requested.name;
     if !requested.assignments.is_empty() {
         let message =
             format!("the cluster places {topic} itself: omit the assignment, and reassign it afterwards");
         return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, message));
+    }
+    // As brokers join, the topic grows only to the configured replication factor.
+    if requested.replication_factor as usize > brokers.max(spec.replicas as usize) {
+        let message =
+            format!("the replication factor is larger than the number of brokers, which is {brokers}");
+        return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, message));
     }
     for (name, value) in &requested.configs {
         if !spec.configs.iter().any(|(own_name, own_value)| own_name == name && own_value == value) {
@@ -70,13 +83,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn configs_and_assignments_that_would_be_ignored_are_refused() {
+    fn settings_that_would_be_ignored_are_refused() {
         let spec = TopicSpec {
             partitions: 50,
             replicas: 3,
             configs: vec![("cleanup.policy", "compact".to_owned())],
         };
-        let code = |topic| check(&topic, &spec).err().map(|refusal| refusal.code);
+        let code = |topic| check(&topic, &spec, 1).err().map(|refusal| refusal.code);
         let with = |name: &str, value: &str| NewTopic {
             configs: [(name.into(), value.into())].into(),
             ..NewTopic::default()
@@ -84,6 +97,9 @@ mod tests {
         assert_eq!(code(with("cleanup.policy", "compact")), None);
         assert_eq!(code(with("cleanup.policy", "delete")), Some(ErrorCode::InvalidConfig));
         assert_eq!(code(with("retention.ms", "1")), Some(ErrorCode::InvalidConfig));
+        let replicated = |replication_factor| NewTopic { replication_factor, ..NewTopic::default() };
+        assert_eq!(code(replicated(3)), None);
+        assert_eq!(code(replicated(4)), Some(ErrorCode::InvalidReplicationFactor));
         let placed = NewTopic { assignments: vec![Default::default()], ..NewTopic::default() };
         assert_eq!(code(placed), Some(ErrorCode::InvalidReplicaAssignment));
     }
