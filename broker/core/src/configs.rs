@@ -170,9 +170,12 @@ pub fn effective(image: &Image, options: &BrokerOptions, target: &ConfigTarget) 
             (ConfigScope::Cluster, subscription::KEYS.map(|key| (key.name(), key)).into())
         }
     };
+    // Tools write described configs back, which must not fail during an upgrade.
+    let is_too_new =
+        |key| image.level() < Level::IGNORED_GROUP_CONFIGS && configs::kafka::GROUP_KEYS.contains(&key);
     // Topic configs that Kafka has removed are shown only where they are set.
     let is_shown = |(name, key): &(&str, &'static ConfigKey)| {
-        !is_former(key) || image.configs().value(target, name).is_some()
+        !(is_former(key) || is_too_new(*key)) || image.configs().value(target, name).is_some()
     };
     let shared = listed.into_iter().filter(is_shown).map(|(name, key)| EffectiveConfig {
         name,
@@ -371,6 +374,19 @@ mod tests {
 
     use super::*;
     use crate::testing;
+
+    #[test]
+    fn a_group_config_is_described_only_when_it_can_be_set() {
+        let options = testing::options(&MemoryStorage::new());
+        for (level, is_described) in [(Level::DYNAMIC_LIMITS, false), (Level::IGNORED_GROUP_CONFIGS, true)] {
+            let mut image = Image::empty();
+            image
+                .apply(MetadataOffset::ZERO, &[record::cluster(ClusterId::new(5)), record::level(level)])
+                .unwrap();
+            let described = effective(&image, &options, &ConfigTarget::Group("workers".into()));
+            assert_eq!(described.iter().any(|it| it.name == "share.assignment.interval.ms"), is_described);
+        }
+    }
 
     #[test]
     fn the_journal_grows_only_when_a_rollback_is_ruled_out() {
