@@ -272,7 +272,18 @@ pub async fn consumer_heartbeat(
             vltava_coordinator::Context { members, random: &mut *turn.context.random, ..turn.context };
         turn.groups.consumer_heartbeat(&mut context, &id, heartbeat, &is_visible, turn.output)
     });
-    response.await?
+    let result = response.await?;
+    // librdkafka drops the message, and tells its user only that the group does not exist.
+    if let Err(refusal) = &result
+        && refusal.code == ErrorCode::InconsistentGroupProtocol
+        && let Some(left_out) = client_log::admit(caller.host)
+    {
+        tracing::warn!(
+            group = group.as_str(), %refusal,
+            "a consumer with group.protocol=consumer cannot join: see docs/operating/consumer-groups.md{left_out}"
+        );
+    }
+    result
 }
 
 /// librdkafka uses the heartbeat interval as the heartbeat's timeout. If a slow commit delays a heartbeat for
