@@ -91,6 +91,8 @@ const KNOWN_ERRORS: &[KnownError] = &[
         texts: &[
             "commit: KafkaJSProtocolError: NOT_COORDINATOR",
             "commit: KafkaJSProtocolError: GROUP_LOAD_IN_PROGRESS",
+            // An abort is the same EndTxn request.
+            "abort: KafkaJSProtocolError: NOT_COORDINATOR",
         ],
         reason: "it does not repeat the request that ends a transaction when the coordinator moves",
     },
@@ -174,6 +176,17 @@ const KNOWN_ERRORS: &[KnownError] = &[
         occasion: During(Upgrade),
         texts: &["poll: \"EOF\""],
         reason: "it rejoins over a connection that a stopping node of release 0.5.0 has closed",
+    },
+    KnownError {
+        source: Source::EarlierRelease,
+        libraries: &[FranzGo, KafkaPython],
+        workloads: &[Member],
+        occasion: During(Upgrade),
+        texts: &[
+            "unable to join group session: unable to dial",
+            "poll: KafkaConnectionError('111 ECONNREFUSED')",
+        ],
+        reason: "it keeps dialling its coordinator, which release 0.5.0 closes before it has redirected the members",
     },
     KnownError {
         source: Source::EarlierRelease,
