@@ -168,7 +168,7 @@ fn run(args: Args) -> Fallible<()> {
         rows::ALL
             .iter()
             .filter(chosen)
-            .for_each(|row| println!("{:<24} {} node(s): {}", row.id, row.nodes, row.about));
+            .for_each(|row| println!("{:<30} {} node(s): {}", row.id, row.nodes, row.about));
         return Ok(());
     }
     if let Some(unknown) = args.rows.iter().find(|id| rows::ALL.iter().all(|row| row.id != id.as_str())) {

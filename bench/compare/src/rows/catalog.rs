@@ -448,8 +448,15 @@ pub const ALL: &[Row] = &[
         id: "coordinator-killed",
         about: "from killing a group coordinator to the next acknowledged commit",
         figures: &[figure("gap", "s", Target::AtMost(1.0))],
-        warm_up: WarmUp::Cluster,
-        ..three_nodes(groups::coordinator_killed)
+        warm_up: WarmUp::NewCluster,
+        ..three_nodes(|load| groups::coordinator_killed(load, false))
+    },
+    Row {
+        id: "coordinator-controller-killed",
+        about: "the same if that node is also the active controller",
+        figures: &[figure("gap", "s", Target::AtMost(3.0))],
+        warm_up: WarmUp::NewCluster,
+        ..three_nodes(|load| groups::coordinator_killed(load, true))
     },
     Row {
         id: "coordinator-loads",

@@ -6,11 +6,13 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use vltava_client::{Admin, Producer, ProducerOptions, Record};
+use vltava_kafka::messages::describe_quorum_request::{DescribeQuorumRequest, TopicData};
 use vltava_model::ErrorCode;
 use vltava_proto::v1::NewTopic;
 
 use super::{Load, bare};
 use crate::Fallible;
+use crate::connection::Connection;
 use crate::runtime::{RUNTIME, run_step, wait_until};
 use crate::systems::Cluster;
 use crate::topics::{Topic, led_by};
@@ -58,15 +60,20 @@ pub fn longest_gap(
 }
 
 /// The jitter keeps the fault from always coming at the same point between two heartbeats.
-fn wait_before_fault(load: &Load<'_, '_>) {
+pub fn wait_before_fault(load: &Load<'_, '_>) {
     let jitter = Duration::from_millis(RandomState::new().hash_one(0) % 500);
     std::thread::sleep(load.span.time + jitter);
 }
 
 /// The three nodes, starting with the active controller.
-fn controller_first(cluster: &Cluster<'_>) -> Fallible<Vec<usize>> {
-    let quorum = run_step(Admin::new(cluster.client()?).describe_quorum())?;
-    Ok(led_by(quorum.leader_id.ok_or("no controller is active")? as usize))
+pub fn controller_first(cluster: &Cluster<'_>) -> Fallible<Vec<usize>> {
+    let topic =
+        TopicData { topic_name: "__cluster_metadata".to_owned(), partitions: vec![Default::default()] };
+    let response =
+        Connection::open(cluster.address())?.call(1, &DescribeQuorumRequest { topics: vec![topic] })?;
+    let log = response.topics.first().and_then(|topic| topic.partitions.first());
+    let log = log.filter(|log| log.error_code == 0 && log.leader_id > 0);
+    Ok(led_by(log.ok_or_else(|| format!("no controller is active: {response:?}"))?.leader_id as usize))
 }
 
 #[derive(Clone, Copy)]

@@ -13,8 +13,8 @@ use vltava_kafka::messages::offset_commit_request::{
 use vltava_kafka::messages::offset_commit_response::OffsetCommitResponse;
 use vltava_kafka::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 
-use super::Load;
 use super::bare::{RequestLoop, run_request_loops};
+use super::{Load, faults};
 use crate::Fallible;
 use crate::connection::{self, Connection};
 use crate::load::Meter;
@@ -114,20 +114,25 @@ pub fn commits(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
     Ok(vec![response_count as f64 / cost.seconds, cost.cpu_seconds / (response_count as f64 / 1e6)])
 }
 
-/// How long a group can't commit when its coordinator is killed, in seconds.
-pub fn coordinator_killed(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
-    let group = "bereaved";
+/// How long a group can't commit when its coordinator is killed, in seconds. The gap also includes an election of
+/// the quorum if that node is the active controller, so the row chooses the node instead of leaving it to chance.
+pub fn coordinator_killed(load: &mut Load<'_, '_>, is_controller: bool) -> Fallible<Vec<f64>> {
     let topic = Topic::create(load.cluster, "kept", 1, load.is_synced)?;
-    let address = commit_with_retries(load.cluster, group, &topic.name)?;
-    let node = load.cluster.node_at(&address).ok_or_else(|| format!("{address} is no node's"))?;
+    let nodes = faults::controller_first(load.cluster)?;
+    let node = if is_controller { nodes[0] } else { nodes[1] };
+    let mut number = 0;
+    let group = retry(|| {
+        number += 1;
+        let group = format!("bereaved-{number}");
+        let address = commit_with_retries(load.cluster, &group, &topic.name)?;
+        let is_on_node = load.cluster.node_at(&address) == Some(node);
+        Ok(is_on_node.then_some(group).ok_or_else(|| format!("node {node} coordinates no group"))?)
+    })?;
+    faults::wait_before_fault(load);
     let began = Instant::now();
     load.cluster.kill(node);
-    commit_with_retries(load.cluster, group, &topic.name)?;
-    let gap = began.elapsed().as_secs_f64();
-    load.cluster.spawn(node)?;
-    load.cluster.wait_ready()?;
-    topic.delete(load.cluster)?;
-    Ok(vec![gap])
+    commit_with_retries(load.cluster, &group, &topic.name)?;
+    Ok(vec![began.elapsed().as_secs_f64()])
 }
 
 /// Forms a group of one member.

@@ -79,7 +79,7 @@ fn folder_names(cluster: &Cluster<'_>) -> io::Result<BTreeSet<OsString>> {
     fs::read_dir(cluster.dir().join("node1"))?.map(|entry| Ok(entry?.file_name())).collect()
 }
 
-/// The bytes after a file's last page that is not cached. A real consumer would change the cache by measuring it.
+/// The cached bytes at the end of a file. A real consumer would change the cache by measuring it.
 fn cached_end(path: &Path) -> io::Result<usize> {
     let file = File::open(path)?;
     let len = file.metadata()?.len() as usize;
@@ -95,8 +95,22 @@ fn cached_end(path: &Path) -> io::Result<usize> {
         {
             return Err(io::Error::last_os_error());
         }
-        Ok(pages.iter().rev().take_while(|page| **page & 1 == 1).count() * page_bytes)
+        Ok(cached_pages_at_end(pages.iter().map(|page| page & 1 == 1)) * page_bytes)
     }
+}
+
+/// Counts the cached pages in the longest tail of which at least 95% is cached. Some kernels reclaim scattered idle pages
+/// whatever the memory limit is, and a single such page would otherwise hide all that are cached before it.
+fn cached_pages_at_end(are_cached: impl DoubleEndedIterator<Item = bool>) -> usize {
+    let mut cached = 0;
+    let mut counted = 0;
+    for (length, is_cached) in (1..).zip(are_cached.rev()) {
+        cached += usize::from(is_cached);
+        if cached * 100 >= length * 95 {
+            counted = cached;
+        }
+    }
+    counted
 }
 
 /// The p99 of fetches from a new leader, for consumers that lag by 4 MB and by 24 MB in each partition.
@@ -125,4 +139,21 @@ fn catch_up(topic: &Topic, lag_bytes: usize) -> Fallible<f64> {
         }
     }
     Ok(bare::quantiles(&latencies)[1])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The runs of pages are alternately cached and missing, from the start of the file.
+    fn count(runs: &[usize]) -> usize {
+        cached_pages_at_end(runs.iter().enumerate().flat_map(|(at, pages)| vec![at % 2 == 0; *pages]))
+    }
+
+    #[test]
+    fn only_small_gaps_are_bridged_and_none_is_counted() {
+        assert_eq!(count(&[0, 100, 60, 5, 35]), 95);
+        assert_eq!(count(&[0, 100, 60, 6, 35]), 35);
+        assert_eq!(count(&[100, 6]), 0);
+    }
 }
