@@ -9,10 +9,11 @@ use vltava_tests::fixtures::tiered_storage::directory;
 fn the_log_start_follows_the_source_and_missed_offsets_are_reported() {
     let mut fixture = Fixture::start(1, false, "log.retention.check.interval.ms = 100");
     fixture.create_topics(&["orders", "new-producer"]);
+    // Tombstones are at risk only if the copy is older than their retention, and a release build needs less than a second.
     fixture.source.state().create(
         "compacted",
         1,
-        &[("cleanup.policy", "compact"), ("delete.retention.ms", "1000")],
+        &[("cleanup.policy", "compact"), ("delete.retention.ms", "1")],
     );
     fixture.source.state().log("compacted", 0).produce(5);
     fixture.run("mirror create old --topics .* --config retention.ms=1 --config segment.ms=100");
