@@ -239,7 +239,8 @@ impl<'a> TopicSync<'a> {
             }
             None if view.image.topic_named(name).is_some() => {
                 return Err(blocked(
-                    "a topic of this name exists here: exclude it, or replace it with `vltava mirror resync --topic`",
+                    "a topic of this name exists here: exclude it, or replace it with `vltava mirror resync --topic`; \
+                     after a failover, `vltava mirror resync --truncate` keeps the records that both clusters have",
                 ));
             }
             _ => {}
