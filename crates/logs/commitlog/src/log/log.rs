@@ -180,8 +180,11 @@ impl Log {
 
     /// It applies from the next fsync or read on.
     pub fn set_caching(&self, caching: Caching) {
-        let log_end = LogPosition { base: self.active().base(), bytes: self.active_extent().bytes.into() };
-        self.location.page_cache.set_caching(caching, log_end);
+        self.location.page_cache.set_caching(caching, self.end_position());
+    }
+
+    pub(super) fn end_position(&self) -> LogPosition {
+        LogPosition { base: self.active().base(), bytes: self.active_extent().bytes.into() }
     }
 
     /// Call this every few seconds: [`Caching::Tail`] keeps about as much as the last two periods have written.

@@ -77,6 +77,12 @@ impl PageCache {
         }
     }
 
+    /// What is written from `log_end` on is new, even where the log had records when its caching was set.
+    pub fn truncated(&self, log_end: LogPosition) {
+        let mut state = self.0.locked();
+        state.since = state.since.min(log_end);
+    }
+
     pub fn begin_period(&self) {
         let mut state = self.0.locked();
         state.previous_bytes = std::mem::take(&mut state.recent_bytes);
@@ -122,9 +128,12 @@ impl CacheState {
 
 #[cfg(test)]
 mod tests {
+    use vltava_model::LeaderEpoch;
     use vltava_storage::{MemoryStorage, Storage};
 
     use super::*;
+    use crate::log::testing::{batch_at, log_context};
+    use crate::log::{Log, LogConfig, RecoveryInput};
 
     fn at(base: u64, bytes: u64) -> LogPosition {
         LogPosition { base: Offset::new(base), bytes }
@@ -144,6 +153,28 @@ mod tests {
         assert_eq!(evicted(5, 90), []);
         assert_eq!(evicted(5, 120)[0], 100..112);
         assert_eq!(evicted(6, 10), [100..120, 0..2]);
+    }
+
+    #[test]
+    fn what_replaces_truncated_records_can_be_evicted() {
+        let context = log_context(Arc::new(MemoryStorage::new()));
+        let mut log = Log::open(context, LogConfig::default(), RecoveryInput::default()).unwrap();
+        for base in 0..10 {
+            log.append(&batch_at(base, 1, 1), 5).unwrap();
+        }
+        log.set_caching(Caching::Tail);
+        let assert_next_batch_is_evictable = |log: &mut Log, epoch| {
+            let before = log.end_position().bytes;
+            log.append(&batch_at(log.log_end().get(), epoch, 1), 5).unwrap();
+            log.sync_point().unwrap().files.iter().for_each(|file| file.sync_data().unwrap());
+            let state = log.location.page_cache.0.locked();
+            let evictable = state.tail.get(&log.end_position().base).map(|it| it.range.clone());
+            assert_eq!(evictable, Some(before..log.end_position().bytes), "in epoch {epoch}");
+        };
+        log.truncate_to(Offset::new(4), LeaderEpoch::new(2), 5).unwrap();
+        assert_next_batch_is_evictable(&mut log, 2);
+        log.delete_all_and_start_at(Offset::ZERO, LeaderEpoch::new(3)).unwrap();
+        assert_next_batch_is_evictable(&mut log, 3);
     }
 
     #[test]

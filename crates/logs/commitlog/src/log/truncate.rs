@@ -95,6 +95,7 @@ impl Log {
         self.shared.tail().truncate_to(end);
         self.shared.aborted().truncate_to(end);
         drop(guard);
+        self.location.page_cache.truncated(self.end_position());
         // Backwards and durable one by one, so that a crash leaves no gap.
         for removed in view.segments[at + 1..].iter().rev().filter(|removed| removed.is_on_disk()) {
             removed.remove()?;
@@ -240,6 +241,7 @@ impl Log {
         let segments = vec![Arc::new(Segment::fresh(self.location.clone(), offset))];
         self.publish(LogView { log_start: offset, segments });
         self.shared.tail().clear();
+        self.location.page_cache.truncated(self.end_position());
         self.wait_for_readers();
         for removed in old.segments.iter().rev().filter(|removed| removed.is_on_disk()) {
             removed.remove()?;
