@@ -116,7 +116,9 @@ pub(super) fn problems(control: &MirrorControl, view: &MirrorView) -> Vec<Mirror
             problems.extend(log_starts::warning(control, view, &topic.image));
         }
     }
-    if view.topics.is_empty() && configs::cluster(&view.image, &control.state.options).auto_create_topics {
+    // A mirror whose topics are blocked is waiting for a resync, and is still needed.
+    let is_unused = view.topics.is_empty() && problems.iter().all(|problem| problem.topic.is_empty());
+    if is_unused && configs::cluster(&view.image, &control.state.options).auto_create_topics {
         let cause = "it has no topics, but keeps matching names from being auto-created: delete it if it is not needed";
         problems.push(view.problem(Kind::Warning, "", cause));
     }

@@ -238,10 +238,11 @@ impl<'a> TopicSync<'a> {
                 ));
             }
             None if view.image.topic_named(name).is_some() => {
-                return Err(blocked(
-                    "a topic of this name exists here: exclude it, or replace it with `vltava mirror resync --topic`; \
-                     after a failover, `vltava mirror resync --truncate` keeps the records that both clusters have",
-                ));
+                let resync = format!("vltava mirror resync {}", view.name());
+                return Err(blocked(format!(
+                    "a topic of this name exists here: exclude it, or replace it with `{resync} --topic {name}`; \
+                     after a failover, `{resync} --truncate` keeps the records that both clusters have"
+                )));
             }
             _ => {}
         }

@@ -18,6 +18,25 @@ fn auto_create(cluster: &Cluster, topic: &str) -> bool {
 }
 
 #[test]
+fn a_mirror_without_topics_is_called_unneeded_only_if_none_is_blocked() {
+    let sites = Sites::start(1);
+    let Sites { east, west, .. } = &sites;
+    create(east, "taken", 1, 1, &[]);
+    create(west, "taken", 1, 1, &[]);
+    let status_with = |text: &str| {
+        west.eventually(text, || {
+            let status = run(west, "mirror status east").out;
+            if status.contains(text) { Ok(status) } else { Err(status) }
+        })
+    };
+    run(west, "mirror create east --topics taken").ok();
+    let status = status_with("a topic of this name exists here");
+    assert!(!status.contains("delete it if it is not needed"), "{status}");
+    run(west, "mirror alter east --exclude taken").ok();
+    status_with("delete it if it is not needed");
+}
+
+#[test]
 fn topics_and_configs_follow_the_source() {
     let sites = Sites::start(1);
     let Sites { east, west, .. } = &sites;
@@ -36,6 +55,7 @@ fn topics_and_configs_follow_the_source() {
         ("east --topics .* --config retention.mss=1", 1, "retention.ms"),
         ("east --topics .* --replication-factor 2", 1, "number of brokers"),
         ("east --topics .* --dry-run", 1, "topic app.taken: a topic of this name exists here"),
+        ("east --topics .* --dry-run", 1, "`vltava mirror resync east --topic app.taken`"),
     ] {
         assert_fails(run(west, &format!("mirror create {flags}")), code, text);
     }
