@@ -67,7 +67,7 @@ pub struct ReassignArgs {
     #[arg(long, conflicts_with_all = ["dry_run", "no_wait"])]
     list: bool,
 
-    /// Wait for completion. With --throttle, apply the limit and remove it afterwards
+    /// With --list, wait for completion. With --throttle, apply the limit and remove it afterwards
     #[arg(long, requires = "list", conflicts_with_all = ["to", "file", "cancel"])]
     wait: bool,
 
