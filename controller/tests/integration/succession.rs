@@ -9,7 +9,7 @@ use vltava_model::{DirectoryId, NodeId};
 use vltava_proto::v1::*;
 
 use crate::brokers::{alter, alter_with_retries};
-use crate::harness::{Cluster, WithConfigs, settings, until};
+use crate::harness::{Cluster, DEADLINE, WithConfigs, settings, until};
 
 /// Longer than a succession takes.
 const OBSERVATION: Duration = Duration::from_secs(5);
@@ -163,7 +163,7 @@ async fn only_the_mode_on_admits_the_new_directory() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow; see .ci/test-tiers"]
-async fn only_an_administrator_returns_the_vote_to_the_old_disk() {
+async fn the_old_disk_votes_again_only_under_a_new_directory_id() {
     let mut voter = EmptiedVoter::of(Cluster::start(3, frequent_snapshots()).await).await;
     voter.restart_from_snapshots().await;
     let new = voter.start().await;
@@ -172,12 +172,15 @@ async fn only_an_administrator_returns_the_vote_to_the_old_disk() {
     voter.restart_from_snapshots().await;
     voter.exchange_disks();
     let old = voter.start().await;
-    wait_for_repair(&voter.cluster, RepairState::Unsafe, "was replaced or removed").await;
+    wait_for_repair(&voter.cluster, RepairState::Running, "is back with its former directory").await;
     assert_gets_no_vote(&voter.cluster, old).await;
-    voter.remove(new).await.unwrap();
-    voter.add(voter.id).await.unwrap();
-    voter.cluster.wait_until_settled().await;
-    assert!(leader(&voter.cluster).await.voter_sets()[0].contains(&(NodeId::new(voter.id), old)));
+
+    let returned = voter.cluster.node(voter.id).handle.take().unwrap();
+    tokio::time::timeout(DEADLINE, returned.retirement_due()).await.expect("it is told to start over");
+    returned.retire().await.unwrap();
+    let renewed = voter.start().await;
+    assert_ne!(renewed, old);
+    voter.wait_for_vote(renewed).await;
 }
 
 /// kafka#20859 and kafka#21025.
@@ -191,7 +194,7 @@ async fn removals_during_a_succession_outlast_snapshots() {
     voter.remove(new).await.unwrap();
     alter(&voter.cluster, &[("broker.session.timeout.ms", "2000")]).await.unwrap();
     voter.restart_from_snapshots().await;
-    wait_for_repair(&voter.cluster, RepairState::Unsafe, "was replaced or removed").await;
+    wait_for_repair(&voter.cluster, RepairState::Unsafe, "has lost its vote").await;
 
     voter.remove(voter.old).await.unwrap();
     voter.restart_from_snapshots().await;
