@@ -328,6 +328,7 @@ impl Run<'_> {
         let servers = cluster.servers();
         let view = ClusterView::new(self.runtime.handle().clone(), &servers.grpc, cluster.administrator()?)?;
         let mut testbed = Testbed::new(cluster, view, !self.args.no_operator);
+        testbed.has_sled = self.args.sled;
         let outcome = self.run_load_and_faults(&mut testbed, servers, plan, history);
         testbed.is_over.store(true, Ordering::SeqCst);
         if !matches!(outcome, Ok(RunOutcome::Passed | RunOutcome::Interrupted)) {

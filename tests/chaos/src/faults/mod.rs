@@ -221,7 +221,7 @@ pub enum DataLoss {
     Machine { node: u32 },
     /// Files of a replica were lost or truncated.
     Files(DamagedReplica),
-    /// A controller's sled store is behind its witness.
+    /// A controller's sled store is, or may be, behind its witness.
     SledStore { node: u32 },
     /// A controller's disk, and with it its vote, is lost.
     Controller {
@@ -237,6 +237,8 @@ pub struct Testbed {
     pub view: ClusterView,
     /// Whether commands repair what faults have destroyed.
     pub has_operator: bool,
+    /// Whether the controllers keep their logs in sled.
+    pub has_sled: bool,
     /// Nodes whose disks have been full, which makes self-healing move replicas.
     pub filled_disks: BTreeSet<u32>,
     /// Nodes whose process a fault has reserved, with the fault's name.
@@ -265,6 +267,7 @@ impl Testbed {
             cluster,
             view,
             has_operator,
+            has_sled: false,
             filled_disks: BTreeSet::new(),
             claimed: BTreeMap::new(),
             may_exit: BTreeMap::new(),

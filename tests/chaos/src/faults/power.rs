@@ -3,7 +3,8 @@
 use rand::RngExt;
 use rand::rngs::StdRng;
 
-use super::{Fallible, Fault, Injection, Testbed};
+use super::{DataLoss, Fallible, Fault, Injection, Testbed};
+use crate::cluster::Role;
 use crate::disk::Loss;
 
 #[derive(Clone, Copy, Debug)]
@@ -24,6 +25,19 @@ impl PowerCut {
     }
 }
 
+/// A torn write can corrupt a sled store, and its repair needs a quorum of intact voters. So while one controller's
+/// log may be lost, the others only lose their unsynced writes whole.
+fn limit_for_sled(testbed: &mut Testbed, node: u32, loss: Loss) -> Loss {
+    let is_sled_voter = testbed.has_sled && testbed.cluster.node(node).has_role(Role::Controller);
+    if is_sled_voter && matches!(loss, Loss::Torn) {
+        if testbed.has_data_loss(Role::Controller) {
+            return Loss::Everything;
+        }
+        testbed.data_losses.push(DataLoss::SledStore { node });
+    }
+    loss
+}
+
 impl Fault for PowerCut {
     fn inject(&mut self, testbed: &mut Testbed, rng: &mut StdRng) -> Fallible<Option<Injection>> {
         let loss = if rng.random_bool(0.5) { Loss::Everything } else { Loss::Torn };
@@ -42,6 +56,7 @@ impl Fault for PowerCut {
         testbed.cluster.kill_at_once(&nodes)?;
         let mut unsynced = 0;
         for node in nodes {
+            let loss = limit_for_sled(testbed, node, loss);
             unsynced += testbed.cluster.node_mut(node).disk.power_cut(loss, rng)?;
         }
         let description = match loss {
