@@ -186,24 +186,15 @@ impl StoreBuilder<TypeConfig, LenientLog, LenientMachine, TempDir> for InMemory 
     }
 }
 
+/// The suite sleeps for eight seconds. As four tests, it would keep every test thread of a small machine idle.
 #[test]
-fn the_suite_of_openraft_passes_on_sled() {
-    Suite::test_all(OnDisk(LogEngine::Sled)).unwrap();
-}
-
-#[test]
-fn the_suite_of_openraft_passes_on_the_write_ahead_log() {
-    Suite::test_all(OnDisk(LogEngine::Wal)).unwrap();
-}
-
-#[test]
-fn the_suite_of_openraft_passes_on_the_write_ahead_log_on_a_disk_in_memory() {
-    Suite::test_all(OnMemoryStorage).unwrap();
-}
-
-#[test]
-fn the_suite_of_openraft_passes_in_memory() {
-    Suite::test_all(InMemory).unwrap();
+fn the_suite_of_openraft_passes_on_every_store() {
+    std::thread::scope(|scope| {
+        scope.spawn(|| Suite::test_all(OnDisk(LogEngine::Sled)).unwrap());
+        scope.spawn(|| Suite::test_all(OnDisk(LogEngine::Wal)).unwrap());
+        scope.spawn(|| Suite::test_all(OnMemoryStorage).unwrap());
+        scope.spawn(|| Suite::test_all(InMemory).unwrap());
+    });
 }
 
 /// A slow log that records its calls.
