@@ -174,7 +174,13 @@ impl MirrorWorkload {
             .iter()
             .find(|partition| partition.topic == topic)
             .and_then(|partition| partition.committed_offset);
-        let copy = Box::pin(read_copy(&self.admin, topic, 0)).await?;
+        let copy = match Box::pin(read_copy(&self.admin, topic, 0)).await {
+            // The copy's log start may follow the source's between its lookup and the fetch.
+            Err(error) if topic == EXPIRING && error.code() == ErrorCode::OffsetOutOfRange => {
+                return Err(not_yet(error.to_string()));
+            }
+            read => read?,
+        };
         let end = copy.offsets.end;
         if committed > Some(end) {
             self.run.report(format!("{topic} ends at {end}, and its mirrored group is at {committed:?}"));
