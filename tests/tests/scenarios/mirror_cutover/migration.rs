@@ -23,12 +23,8 @@ fn a_mirror_without_topics_is_called_unneeded_only_if_none_is_blocked() {
     let Sites { east, west, .. } = &sites;
     create(east, "taken", 1, 1, &[]);
     create(west, "taken", 1, 1, &[]);
-    let status_with = |text: &str| {
-        west.eventually(text, || {
-            let status = run(west, "mirror status east").out;
-            if status.contains(text) { Ok(status) } else { Err(status) }
-        })
-    };
+    let status_with =
+        |text: &str| wait_status(west, "east", text, |status| status.to_string().contains(text)).to_string();
     run(west, "mirror create east --topics taken").ok();
     let status = status_with("a topic of this name exists here");
     assert!(!status.contains("delete it if it is not needed"), "{status}");
