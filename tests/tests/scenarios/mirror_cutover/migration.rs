@@ -28,6 +28,7 @@ fn a_mirror_without_topics_is_called_unneeded_only_if_none_is_blocked() {
     run(west, "mirror create east --topics taken").ok();
     let status = status_with("a topic of this name exists here");
     assert!(!status.contains("delete it if it is not needed"), "{status}");
+    assert!(run(west, "mirror status east").out.contains("`vltava mirror alter east --exclude`"));
     run(west, "mirror alter east --exclude taken").ok();
     status_with("delete it if it is not needed");
 }

@@ -69,7 +69,7 @@ fn with_remedy(report: &MirrorProblem, what: String) -> Problem {
         }
         Kind::NotCopied => (
             "mirror-not-copied",
-            format!("fix the cause, or exclude it with `{alter}`, repeating any earlier exclusions"),
+            format!("fix the cause, or exclude it with `{alter} --exclude`, repeating any earlier exclusions"),
         ),
         Kind::MissedOffsets => (
             "mirror-missed-offsets",
