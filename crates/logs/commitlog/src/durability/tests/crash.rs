@@ -17,13 +17,29 @@ fn fresh() -> MemoryStorage {
     storage
 }
 
-/// Recovers the journal, and replays it into the logs.
-fn recover(storage: &MemoryStorage) -> (RecoveredJournal, Vec<ModelLog>) {
+/// Takes each partition's frames out of a recovered journal.
+fn take_frames(recovered: &mut RecoveredJournal) -> Vec<Vec<RecoveredFrame>> {
+    (0..PARTITIONS).map(|index| recovered.take(partition(index)).unwrap()).collect()
+}
+
+fn replay(storage: &MemoryStorage, frames: &[Vec<RecoveredFrame>]) -> Vec<ModelLog> {
+    (0..).zip(frames).map(|(index, frames)| ModelLog::open(storage, index, frames)).collect()
+}
+
+/// The logs that a restart would find.
+fn recover(storage: &MemoryStorage) -> Vec<ModelLog> {
+    replay(storage, &take_frames(&mut Journal::recover(storage, &dir()).unwrap()))
+}
+
+/// Restarts in the broker's order: the journal starts before its frames are applied.
+fn restart(storage: &MemoryStorage) -> (Journal, Vec<ModelLog>) {
     let mut recovered = Journal::recover(storage, &dir()).unwrap();
-    let models = (0..PARTITIONS)
-        .map(|index| ModelLog::open(storage, index, &recovered.take(partition(index)).unwrap()))
-        .collect();
-    (recovered, models)
+    let frames = take_frames(&mut recovered);
+    let options = JournalOptions { partition_bytes_max: 12 << 10, ..tiny() };
+    let journal = Journal::start(Arc::new(storage.clone()), recovered, options, Arc::new(())).unwrap();
+    let models = replay(storage, &frames);
+    models.iter().for_each(ModelLog::sync);
+    (journal, models)
 }
 
 /// One run of a process.
@@ -38,11 +54,8 @@ struct ProcessRun {
 /// Runs random appends, small and large, and truncations, with a varying number in flight.
 fn run_process(storage: &MemoryStorage, rng: &mut StdRng, steps: usize) -> ProcessRun {
     storage.record();
-    let (found, mut models) = recover(storage);
+    let (journal, mut models) = restart(storage);
     let before = models.iter().map(|model| model.cells.clone()).collect();
-    let options = JournalOptions { partition_bytes_max: 12 << 10, ..tiny() };
-    let journal = Journal::start(Arc::new(storage.clone()), found, options, Arc::new(())).unwrap();
-    models.iter().for_each(ModelLog::sync);
     let recovered = storage.operations();
     let replay_done_at = rng.random_range(0..steps / 4);
     for step in 0..steps {
@@ -102,7 +115,7 @@ fn nothing_acknowledged_is_lost_at_any_crash_point() {
         for mode in CrashMode::ALL {
             let survivor =
                 storage.at(operations).survivor(&mut StdRng::seed_from_u64(operations as u64), mode);
-            if let Err(wrong) = run.check(operations, &recover(&survivor).1) {
+            if let Err(wrong) = run.check(operations, &recover(&survivor)) {
                 panic!("after {operations} operations, {mode:?}: {wrong}");
             }
         }
@@ -126,7 +139,7 @@ fn nothing_acknowledged_is_lost_in_repeated_crashes() {
                 let mode = CrashMode::ALL[rng.random_range(0..4)];
                 let crash = rng.random();
                 let survive = || storage.at(operations).survivor(&mut StdRng::seed_from_u64(crash), mode);
-                let found = recover(&survive()).1;
+                let found = recover(&survive());
                 let verdict = match &last {
                     Some((last, end)) if operations < run.recovered => last.check(*end, &found),
                     _ => run.check(operations, &found),
@@ -140,6 +153,36 @@ fn nothing_acknowledged_is_lost_in_repeated_crashes() {
                 last = Some((run, end.0));
             }
             storage = end.1;
+        }
+    }
+}
+
+/// A killed process can leave a `Truncate` frame in the page cache alone. If its replay reached the disk and the frame
+/// did not, the log would be shorter than the `Synced` frame before it says.
+#[test]
+fn a_replayed_truncation_does_not_outlive_its_frame() {
+    let storage = fresh();
+    storage.record();
+    let (journal, mut models) = restart(&storage);
+    journal.replay_done();
+    let (entries, _) = models[0].append(300);
+    commit(&journal, entries).unwrap();
+    let synced = storage.operations();
+    models[0].truncate(290, &journal);
+    drop(journal);
+    for killed_at in synced..=storage.operations() {
+        let killed = storage.at(killed_at).survivor(&mut StdRng::seed_from_u64(0), CrashMode::Kill);
+        killed.record();
+        drop(restart(&killed));
+        for cut_at in 0..=killed.operations() {
+            for seed in 0..8 {
+                let cut = killed.at(cut_at).survivor(&mut StdRng::seed_from_u64(seed), CrashMode::Reorder);
+                let cells = recover(&cut)[0].cells.len();
+                assert!(
+                    matches!(cells, 290 | 300),
+                    "seed {seed}, at {killed_at} and {cut_at}: {cells} cells"
+                );
+            }
         }
     }
 }
