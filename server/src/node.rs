@@ -449,7 +449,7 @@ impl NodeHandle {
         &self.health
     }
 
-    /// Hands over leaderships, and stops the broker. The node is not ready from then on.
+    /// Hands over leaderships, and stops the broker. The node is not ready from then on, and the process is expected to exit.
     pub async fn stop_broker(&mut self) {
         self.watchers.drain(..).for_each(|watcher| watcher.abort());
         self.components.iter().for_each(|component| component.not_ready("stopping"));
@@ -457,6 +457,9 @@ impl NodeHandle {
             Stages::new().then("closing the schema registry", CLOSE_HTTP_TIMEOUT, server.close()).run().await;
         }
         let Some(broker) = self.broker.take() else { return };
+        // The exit frees this memory at once. Dropping it takes seconds with many partitions, because each has several
+        // `ArcSwap`s, and dropping one visits the slots of every thread that has used any.
+        std::mem::forget(broker.state().partitions());
         let limit = self.hand_over_limit + CLOSE_BROKER_TIMEOUT;
         // The broker has logged whether all leaderships were handed over.
         let close = async move { _ = broker.shutdown().await };
