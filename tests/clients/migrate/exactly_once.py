@@ -1,7 +1,7 @@
 """Moves a consume-transform-produce application while brokers of both clusters are killed."""
 
 from brokers import PLAINTEXT
-from confluent_kafka import KafkaException, TopicPartition
+from confluent_kafka import KafkaError, KafkaException, TopicPartition
 from programs import PATIENCE, equal, soon, vltava, without_leader
 from records import consumer, producer, read, send
 
@@ -40,7 +40,11 @@ class Application:
         with consumer(self.servers, GROUP, {"auto.offset.reset": "earliest"}) as client:
             client.assign([TopicPartition(INPUT, partition) for partition in PARTITIONS])
             messages = client.consume(STEP, PATIENCE)
-            equal("errors of the input", [message.error() for message in messages], [None] * STEP)
+            errors = [message.error() for message in messages]
+            # A new Kafka cluster says this while it creates __consumer_offsets, and librdkafka passes it on.
+            if any(error and error.code() == KafkaError.NOT_COORDINATOR for error in errors):
+                raise KafkaException(KafkaError(KafkaError.NOT_COORDINATOR))
+            equal("errors of the input", errors, [None] * STEP)
             self.producer.begin_transaction()
             for message in messages:
                 self.producer.produce(OUTPUT, message.value(), message.key())
