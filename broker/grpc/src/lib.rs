@@ -81,19 +81,19 @@ fn partition_with_id(id: &[u8], partition: u32) -> Result<TopicPartition, Refusa
 }
 
 /// Catches up with the controller if this broker does not know the topic or partition: the client may know it
-/// from another broker. Skipped if the caller may not describe the topic.
+/// from another broker. Skipped if the caller may not describe the topic. Returns false if catching up failed, so
+/// that what this broker lacks may still exist.
 async fn await_metadata(
     state: &BrokerState,
     caller: &Caller,
     id: &[u8],
     topic: &str,
     partition: Option<u32>,
-) {
-    let Ok(requested) = topic_ref(id, topic) else { return };
+) -> bool {
+    let Ok(requested) = topic_ref(id, topic) else { return true };
     if requested.id.is_none() && !may(caller, Operation::Describe, &Resource::Topic(topic)) {
-        return;
+        return true;
     }
-    if !target::is_known(&state.image(), requested, partition.map(PartitionIndex::new)) {
-        state.read_index.catch_up().await;
-    }
+    target::is_known(&state.image(), requested, partition.map(PartitionIndex::new))
+        || state.read_index.catch_up().await
 }

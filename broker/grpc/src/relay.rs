@@ -72,8 +72,19 @@ pub async fn find_topic(
         let message = format!("no topic has a name of more than {MAX_TOPIC_NAME_LEN} bytes");
         return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, message));
     }
-    await_metadata(state, caller, &[], name, None).await;
-    target::topic(state, &state.image(), caller, operation, TopicRef::named(name)).cloned()
+    let is_current = await_metadata(state, caller, &[], name, None).await;
+    match target::topic(state, &state.image(), caller, operation, TopicRef::named(name)) {
+        // These clients give up on an unknown topic, so only current metadata may report one.
+        Err(refusal) if refusal.code == ErrorCode::UnknownTopicOrPartition && !is_current => {
+            let message = format!(
+                "node {} does not know the topic '{name}', but could not catch up with the controller: retry, or ask \
+                 another broker",
+                state.node_id
+            );
+            Err(Refusal::new(ErrorCode::LeaderNotAvailable, message))
+        }
+        found => found.cloned(),
+    }
 }
 
 /// Checks that the caller of an open stream may still read. Only a refusal goes into the audit log.

@@ -122,7 +122,8 @@ async fn a_partly_rejected_request_says_which_records_are_stored() {
             assert_eq!(client.publish(refused).await.unwrap_err().code(), Code::InvalidArgument);
         }
 
-        let requests = [plain(&["c"]), plain(&[&large]), plain(&["d"]), PublishRequest::new("missing", [])];
+        let impossible_topic = PublishRequest::new("x".repeat(300), []);
+        let requests = [plain(&["c"]), plain(&[&large]), plain(&["d"]), impossible_topic];
         let mut stream = client.publish_stream(tokio_stream::iter(requests)).await.unwrap().into_inner();
         let mut results = Vec::new();
         let end = loop {
@@ -132,6 +133,21 @@ async fn a_partly_rejected_request_says_which_records_are_stored() {
             }
         };
         assert_eq!((results, end), (vec![Some(2), None, Some(3)], Code::NotFound));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_unknown_topic_is_retriable_until_the_controller_confirms_it() {
+    // This broker has a session with its controller, but gets no committed offset from it.
+    with_broker(async |_, client| {
+        let published = client.publish(PublishRequest::new("new", [])).await;
+        assert_eq!(published.unwrap_err().code(), Code::Unavailable);
+
+        let join = Join { group: WORKERS.into(), topics: vec!["new".into()], ..Join::default() };
+        let requests = tokio_stream::once(SubscribeRequest { action: Some(Action::Join(join)) });
+        let subscribed = async { client.subscribe(requests).await?.into_inner().message().await };
+        assert_eq!(subscribed.await.unwrap_err().code(), Code::Unavailable);
     })
     .await;
 }
