@@ -229,7 +229,7 @@ test("__consumer_offsets is decoded, and searched by what it shows", async () =>
 test("records that decode to megabytes are truncated, and none is skipped", async () => {
   await create("baskets", Array.from({ length: 4 }, () => ({ value: framed(8, Buffer.from(`\0${"\n\0".repeat(3000)}`)) })));
   await tab.visit("records", { name: "baskets" });
-  await tab.sees(/^4 records$/, "There are no more.");
+  await tab.sees(/^4 records$/, "There are no more records.");
   assert((await cells("long")).every((text) => text.length <= 300));
 });
 
