@@ -123,34 +123,39 @@ fn refused<T: std::fmt::Debug>(answer: Result<T, ClientError>) -> Refusal {
 struct Broker(Api);
 
 impl Broker {
-    fn init(&self, request: InitTransactionsRequest) -> Result<ProducerIdentity, ClientError> {
+    fn init(&self, name: &str, transaction_timeout_ms: u32) -> Result<ProducerIdentity, ClientError> {
+        let request = InitTransactionsRequest { transactional_id: name.to_owned(), transaction_timeout_ms };
         let mut calls = TransactionalProducerClient::new(self.0.channel());
-        let begun = self.0.call(calls.init_transactions(request));
+        let begun = decided(|| self.0.call(calls.init_transactions(request.clone())));
         begun.map(|begun| begun.producer.expect("it is always there"))
     }
 
-    /// Initializes a producer, retrying until there is a coordinator.
     fn begin(&self, name: &str) -> ProducerIdentity {
-        let request =
-            InitTransactionsRequest { transactional_id: name.to_owned(), transaction_timeout_ms: 0 };
-        let begun = wait::until("a coordinator", RECOVERY, || match self.init(request.clone()) {
-            Err(error) if error.is_retriable() => Err(error.to_string()),
-            answer => Ok(answer),
-        });
-        begun.expect("there is one").expect("nothing is wrong with it")
+        self.init(name, 0).expect("nothing is wrong with it")
     }
 
     fn finish(&self, producer: &ProducerIdentity, commit: bool) -> Result<ProducerIdentity, ClientError> {
         let request = FinishTransactionRequest { producer: Some(producer.clone()), commit };
         let mut calls = TransactionalProducerClient::new(self.0.channel());
-        let next = self.0.call(calls.finish_transaction(request));
+        let next = decided(|| self.0.call(calls.finish_transaction(request.clone())));
         next.map(|next| next.producer.expect("it is always there"))
     }
 
     fn send_offsets(&self, request: SendOffsetsRequest) -> Result<(), ClientError> {
         let mut calls = TransactionalProducerClient::new(self.0.channel());
-        self.0.call(calls.send_offsets(request)).map(drop)
+        decided(|| self.0.call(calls.send_offsets(request.clone()))).map(drop)
     }
+}
+
+/// Repeats a request for as long as its error tells a producer to. Each transactional id and each group has its
+/// own coordinator, so an answer for one does not mean that the coordinator of another has loaded.
+fn decided<T>(mut call: impl FnMut() -> Result<T, ClientError>) -> Result<T, ClientError> {
+    let is_open = |error: &ClientError| error.detail().is_some_and(|it| it.action() == ErrorAction::Retry);
+    let answer = wait::until("a coordinator's decision", RECOVERY, || match call() {
+        Err(error) if is_open(&error) => Err(error.to_string()),
+        answer => Ok(answer),
+    });
+    answer.expect("no broker has failed")
 }
 
 /// A request for one record of a transaction.
@@ -177,17 +182,11 @@ fn invalid_requests_are_refused_with_an_error_action() {
     let brokers = cluster.nodes.iter().map(|node| Broker(Api::new(node.grpc)));
     // Any broker serves these requests, although at most one of them is the coordinator.
     for (broker, name) in brokers.zip(["one", "two", "three"]) {
-        let init = |transactional_id: &str, transaction_timeout_ms| {
-            let transactional_id = transactional_id.to_owned();
-            refused(broker.init(InitTransactionsRequest { transactional_id, transaction_timeout_ms }))
-        };
+        let no_id = refused(broker.init("", 1_000));
+        assert_eq!(no_id, (ErrorCode::InvalidRequest, ErrorAction::GiveUp));
         let producer = broker.begin(name);
-        assert_eq!(
-            init(name, 900_001),
-            (ErrorCode::InvalidTransactionTimeout, ErrorAction::GiveUp),
-            "too long"
-        );
-        assert_eq!(init("", 1_000), (ErrorCode::InvalidRequest, ErrorAction::GiveUp), "nobody");
+        let too_long = refused(broker.init(name, 900_001));
+        assert_eq!(too_long, (ErrorCode::InvalidTransactionTimeout, ErrorAction::GiveUp));
         let nobody = ProducerIdentity { producer_epoch: u32::MAX, ..producer.clone() };
         assert_eq!(refused(broker.finish(&nobody, true)), (ErrorCode::InvalidRequest, ErrorAction::GiveUp));
 
@@ -244,12 +243,7 @@ fn invalid_requests_are_refused_with_an_error_action() {
             member_epoch: 1,
             partitions: vec![OffsetCommit { topic: topic.to_owned(), offset: 1, ..OffsetCommit::default() }],
         };
-        let sent =
-            wait::until("a coordinator", RECOVERY, || match broker.send_offsets(offsets(ORDERS, "")) {
-                Err(error) if error.is_retriable() => Err(error.to_string()),
-                answer => Ok(answer),
-            });
-        assert_eq!(sent, Ok(Ok(())), "{}", cluster.logs());
+        assert_eq!(broker.send_offsets(offsets(ORDERS, "")), Ok(()), "{}", cluster.logs());
         let gone = (ErrorCode::UnknownTopicOrPartition, ErrorAction::Abort);
         assert_eq!(refused(broker.send_offsets(offsets("nowhere", ""))), gone);
         let (code, action) = refused(broker.send_offsets(offsets(ORDERS, "former")));
