@@ -4,7 +4,7 @@
 use self::Occasion::{Always, During, OlderThanTopic};
 use super::application::Application;
 use super::application::Workload::{self, Member, Producer, Standalone, Transactional};
-use super::plan::Operation::{self, AddPartitions, Recreate, Upgrade};
+use super::plan::Operation::{self, AddPartitions, Compaction, Recreate, Upgrade};
 use super::plan::Step;
 use super::workloads::HANG;
 use crate::clients::Library::{self, *};
@@ -135,6 +135,14 @@ const KNOWN_ERRORS: &[KnownError] = &[
         occasion: Always,
         texts: &["_PURGE_QUEUE", "OUT_OF_ORDER_SEQUENCE_NUMBER"],
         reason: "Kafka can report a gap in the sequence numbers while a broker stops, and the transaction must abort",
+    },
+    KnownError {
+        source: Source::OnlyKafka,
+        libraries: &[Aiokafka, Kafkajs],
+        workloads: &[Producer, Transactional],
+        occasion: During(Compaction),
+        texts: &["OutOfOrderSequenceNumber", "OUT_OF_ORDER_SEQUENCE_NUMBER"],
+        reason: "Kafka's new leader expects an earlier sequence number when compaction has removed the last record",
     },
     KnownError {
         source: Source::Manual,
