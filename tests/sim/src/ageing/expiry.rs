@@ -7,8 +7,8 @@ use vltava_broker_core::state::BrokerState;
 use vltava_model::{Offset, TopicPartition};
 use vltava_storage::{MemoryStorage, Storage};
 
-use super::HOUR;
 use super::clients::{self, BUSY_TOPIC, COMPACTED_TOPIC, QUIET_TOPIC, RETENTION, SEGMENT_SPAN};
+use super::{HOUR, SKIP};
 use crate::clock::{self, Millis};
 use crate::machine::Role;
 use crate::replica_files;
@@ -30,6 +30,8 @@ struct Write {
     end: Offset,
     /// The visit began then, and took less than an hour.
     at: Millis,
+    /// Every replica must have deleted them after this time.
+    deadline: Millis,
 }
 
 impl Expiry {
@@ -44,9 +46,20 @@ impl Expiry {
                 let writes = self.writes.entry(partition).or_default();
                 let base = writes.last().map_or(Offset::ZERO, |last| last.end);
                 if end > base {
-                    writes.push(Write { base, end, at: began_at });
+                    let deadline = began_at + SEGMENT_SPAN + RETENTION + HOUR;
+                    writes.push(Write { base, end, at: began_at, deadline });
                 }
             }
+        }
+    }
+
+    /// The broker is killed right after a visit, and stays down for a skip. It may lose the append times of the segments that the
+    /// visit wrote or sealed. They count as new when it returns, and decide the retention of a partition that it leads or is copied for.
+    pub fn record_absence(&mut self, broker: &BrokerState) {
+        let now = clock::now();
+        let held = self.writes.iter_mut().filter(|(partition, _)| broker.partition(**partition).is_some());
+        for write in held.flat_map(|(_, writes)| writes).filter(|it| it.at + SEGMENT_SPAN + SKIP > now) {
+            write.deadline = write.deadline.max(now + SKIP + RETENTION + HOUR);
         }
     }
 
@@ -94,7 +107,7 @@ impl Expiry {
 
     fn check_expired(&self, partition: TopicPartition, start: Offset) -> Result<(), String> {
         let writes = self.writes.get(&partition).map_or(&[][..], Vec::as_slice);
-        match writes.iter().rfind(|write| write.at + SEGMENT_SPAN + RETENTION + HOUR < clock::now()) {
+        match writes.iter().rfind(|write| write.deadline < clock::now()) {
             Some(expired) if start < expired.end => {
                 Err(format!("starts at {start}, but all below {} has expired", expired.end))
             }

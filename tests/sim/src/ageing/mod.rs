@@ -138,6 +138,11 @@ impl AgeingRun {
             self.wait_for(|run| run.expiry.check_cleanup(&run.world, &run.running()?))?;
             self.measure(duration)?;
             if matches!(event, Event::Absence) {
+                let role = self.world.machine(victim).role;
+                let running = self.running()?;
+                let absent = running.iter().find(|broker| role == Role::Broker(broker.node_id.get()));
+                self.expiry.record_absence(absent.expect("every broker has recovered"));
+                drop(running);
                 self.world.terminate(
                     victim,
                     Termination::Kill,
