@@ -97,8 +97,9 @@ pub fn pending_repairs(world: &World) -> Vec<String> {
         }
         for &node in &known.replicas {
             let machine = broker(world, node);
-            let is_misplaced =
-                !is_intact(world, partition, known, node) || burdens_full_disk(machine, partition);
+            let needs_relief = burdens_full_disk(machine, partition)
+                && !world.invariants.repairs.was_moved_back(partition, node);
+            let is_misplaced = needs_relief || !is_intact(world, partition, known, node);
             if is_misplaced && has_other_place(world, known, node) {
                 pending.push(format!("{partition} is missing, or on a full disk, on broker {node}"));
             }

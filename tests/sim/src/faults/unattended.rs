@@ -8,7 +8,7 @@ use vltava_model::NodeId;
 use vltava_storage::{Fault as StorageFault, FaultPoint, MemoryStorage};
 
 use super::{Fault, FaultContext, Injection, Tier};
-use crate::clock::Millis;
+use crate::clock::{self, Millis};
 use crate::disk::DiskFaults;
 use crate::healing::{self, BROKER_DELAY};
 use crate::host::HostId;
@@ -160,7 +160,9 @@ impl Fault for FillingDisk {
     fn heal(&mut self, context: &mut FaultContext<'_>) {
         if let Some((host, dir)) = self.filled {
             context.world.machine(host).disk.fill(dir, 0);
-            context.world.invariants.repairs.note_disturbance();
+            if let Role::Broker(node) = context.world.machine(host).role {
+                context.world.invariants.repairs.note_freed_disk(NodeId::new(node), clock::now());
+            }
         }
     }
 }

@@ -16,6 +16,8 @@ use crate::healing;
 
 /// Observations have the time at which their step began.
 const STEP_MAX: Millis = 10;
+/// How long the controller plans with a broker's last disk report: the interval of two seconds, and the transit.
+const REPORT_AGE: Millis = 2_200;
 
 #[derive(Default)]
 pub struct RepairRules {
@@ -31,12 +33,23 @@ pub struct RepairRules {
     brokers_changed_at: Millis,
     /// The brokers that have had a nearly full disk.
     filled: BTreeSet<NodeId>,
+    /// When another program last released the space of each broker's disk.
+    freed_at: BTreeMap<NodeId, Millis>,
     /// The replica sets that partitions have had or aimed for since the last disturbance.
     visited_brokers: BTreeSet<(TopicPartition, BTreeSet<NodeId>)>,
     /// The directories that replicas have left since then.
     left_directories: BTreeSet<(TopicPartition, DirectoryId)>,
+    /// The most recent move of each replica between the log directories of its broker.
+    directory_moves: BTreeMap<(TopicPartition, NodeId), DirectoryMove>,
     /// How many moves of each kind were seen.
     pub counts: BTreeMap<&'static str, u32>,
+}
+
+struct DirectoryMove {
+    from: DirectoryId,
+    at: Millis,
+    /// Whether it undid the previous move before the broker could report that as finished.
+    is_reversal: bool,
 }
 
 struct PartitionChange<'a> {
@@ -75,7 +88,7 @@ impl RepairRules {
     }
 
     /// Something other than self-healing has changed the cluster, which may justify moving a replica back.
-    pub fn note_disturbance(&mut self) {
+    fn note_disturbance(&mut self) {
         self.visited_brokers.clear();
         self.left_directories.clear();
     }
@@ -83,6 +96,17 @@ impl RepairRules {
     pub fn note_filled_disk(&mut self, node: NodeId) {
         self.filled.insert(node);
         self.note_disturbance();
+    }
+
+    pub fn note_freed_disk(&mut self, node: NodeId, now: Millis) {
+        self.freed_at.insert(node, now);
+        self.note_disturbance();
+    }
+
+    /// Whether an administrator has moved the replica straight back to its log directory. Self-healing takes that
+    /// for a cancellation, and waits longer than a run lasts before it moves the replica again.
+    pub fn was_moved_back(&self, partition: TopicPartition, node: NodeId) -> bool {
+        self.directory_moves.get(&(partition, node)).is_some_and(|it| it.is_reversal)
     }
 
     /// Checks a change to the newest committed image.
@@ -185,7 +209,15 @@ impl RepairRules {
             let minimum = topic.and_then(|topic| image.own_config(topic, "min.insync.racks")?.parse().ok());
             racks.len() < minimum.unwrap_or(1)
         };
-        self.visited_brokers.insert((partition, before.original().collect()));
+        // Until the next report, the controller cannot know that a disk has room again. A replica that it moves
+        // off that disk meanwhile may return.
+        let is_outdated = kind == RepairKind::FullDisk
+            && sources
+                .iter()
+                .any(|node| self.freed_at.get(node).is_some_and(|at| change.now <= at + REPORT_AGE));
+        if !is_outdated {
+            self.visited_brokers.insert((partition, before.original().collect()));
+        }
         let is_repeated = !self.visited_brokers.insert((partition, target.clone()));
         first_broken([
             ("acts although it is not on", change.holds_throughout(|image| !is_healing_on(image))),
@@ -202,7 +234,7 @@ impl RepairRules {
     }
 
     fn check_directories(&mut self, change: &PartitionChange<'_>) -> Result<(), &'static str> {
-        let &PartitionChange { partition, before, after, .. } = change;
+        let &PartitionChange { partition, before, after, now, .. } = change;
         for &node in &after.replicas {
             let directories = before.directory_of(node).zip(after.directory_of(node));
             let Some((from, to)) = directories.filter(|(from, to)| from != to) else { continue };
@@ -212,6 +244,10 @@ impl RepairRules {
                 if !self.has_manual_directory_moves && self.left_directories.contains(&(partition, to)) {
                     return Err("moves back and forth between directories");
                 }
+                let previous = self.directory_moves.get(&(partition, node));
+                let is_reversal = self.has_manual_directory_moves
+                    && previous.is_some_and(|it| it.from == to && now <= it.at + REPORT_AGE);
+                self.directory_moves.insert((partition, node), DirectoryMove { from, at: now, is_reversal });
             } else if let Some(since) = self.failed_since.get(&(node, from))
                 && !before.emptied.contains(&node)
             {

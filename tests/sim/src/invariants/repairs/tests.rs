@@ -215,6 +215,37 @@ fn a_replica_may_return_only_after_a_disturbance() {
 }
 
 #[test]
+fn a_replica_may_return_to_a_disk_that_was_freed_just_before_it_left() {
+    let return_after = |freed: u32, pause: Millis| {
+        let mut history = RepairHistory::new();
+        history.rules.note_freed_disk(NodeId::new(freed), history.now);
+        history.now += pause;
+        history.start_move(3, 4, Some(RepairKind::FullDisk)).unwrap();
+        history.complete_move(4);
+        history.now += DELAY;
+        history.start_move(4, 3, Some(RepairKind::EmptyBroker))
+    };
+    return_after(3, REPORT_AGE).unwrap();
+    assert_broken(return_after(3, REPORT_AGE + 1), "back and forth");
+    assert_broken(return_after(2, REPORT_AGE), "back and forth");
+}
+
+#[test]
+fn only_an_immediate_return_to_the_same_directory_counts_as_a_cancellation() {
+    let is_moved_back = |pause: Millis, index: u32| {
+        let mut history = RepairHistory::new();
+        history.rules.has_manual_directory_moves = true;
+        history.change(|state| state.directories[0] = Some(directory(1, 1))).unwrap();
+        history.now += pause;
+        history.change(|state| state.directories[0] = Some(directory(1, index))).unwrap();
+        history.rules.was_moved_back(PARTITION, NodeId::new(1))
+    };
+    assert!(is_moved_back(REPORT_AGE, 0));
+    assert!(!is_moved_back(REPORT_AGE + 1, 0));
+    assert!(!is_moved_back(REPORT_AGE, 2));
+}
+
+#[test]
 fn a_missing_cancellation_is_reported() {
     let idle_after = |step: HistoryStep| {
         let mut history = RepairHistory::new();
