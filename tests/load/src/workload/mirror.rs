@@ -151,8 +151,16 @@ impl MirrorWorkload {
     }
 
     async fn create_mirror(&self) -> Result<(), ClientError> {
-        let request = PutMirrorRequest { settings: Some(self.settings.clone()), ..Default::default() };
-        self.admin.put_mirror(request).await.map(drop)
+        let put = |settings| {
+            self.admin.put_mirror(PutMirrorRequest { settings: Some(settings), ..Default::default() })
+        };
+        match put(self.settings.clone()).await {
+            // One of three brokers has left for good.
+            Err(error) if error.code() == ErrorCode::InvalidReplicationFactor => {
+                put(MirrorRecord { replication_factor: 2, ..self.settings.clone() }).await.map(drop)
+            }
+            result => result.map(drop),
+        }
     }
 
     /// Creates the mirror if it does not exist.
