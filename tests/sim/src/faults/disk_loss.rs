@@ -90,6 +90,7 @@ impl Fault for RollBack {
         }
         if let Some(snapshot) = context.damage.snapshots.remove(&host) {
             context.world.replace_disk(host, snapshot, downtime);
+            context.world.invariants.forgotten_topics.note_old_disk(node);
             context.damage.record(context.world, host, DamageKind::Lost { start: starts });
         }
     }

@@ -37,6 +37,7 @@ pub use clocks::SteadyState;
 use follower_reads::FollowerReads;
 use images::Images;
 pub use logs::{Agreement as LogAgreement, lacks_batches};
+use moves::ForgottenTopics;
 use partitions::Partitions;
 use quorum::Quorum;
 use registrations::Registrations;
@@ -102,6 +103,7 @@ pub struct Invariants {
     partitions: Partitions,
     registrations: Registrations,
     topics: Topics,
+    pub forgotten_topics: ForgottenTopics,
     replicas: Replicas,
     pub repairs: RepairRules,
     /// Checked only in runs without an operator.
@@ -176,6 +178,7 @@ impl Invariants {
             partitions: Partitions::default(),
             registrations: Registrations::default(),
             topics: Topics::default(),
+            forgotten_topics: ForgottenTopics::default(),
             follower_reads: crate::zones::is_enabled().then(|| FollowerReads::new(client_watermarks.clone())),
             replicas: Replicas::new(client_watermarks),
             repairs: RepairRules::of_run(),
@@ -235,7 +238,7 @@ impl Invariants {
     /// Checks that all reassignments have completed as requested and left nothing behind. For an idle
     /// cluster.
     pub fn check_moves_completed(&self, machines: &[Machine], expected: &ExpectedReplicas) -> CheckResult {
-        moves::check_moves_completed(self.newest(), machines, expected)
+        moves::check_moves_completed(self.newest(), machines, expected, &self.forgotten_topics)
     }
 
     pub fn reported_ends(&self) -> ReportedEnds {
@@ -305,6 +308,7 @@ impl Invariants {
             let delta = Delta::between((**before).clone(), (**after).clone());
             self.partitions.check_delta(&delta)?;
             self.registrations.check_delta(&delta)?;
+            self.forgotten_topics.observe(&delta);
             if Arc::ptr_eq(after, self.images.newest()) {
                 self.replicas.check_delta(&delta)?;
             }

@@ -1,23 +1,54 @@
 //! After all reassignments, partitions have the replicas that were requested last, and brokers store no
 //! others.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use vltava_load::moves::ExpectedReplicas;
-use vltava_metadata::Image;
-use vltava_model::NodeId;
+use vltava_metadata::{Delta, Image};
+use vltava_model::{NodeId, TopicId};
 use vltava_storage::Storage;
 
 use super::CheckResult;
 use crate::machine::Machine;
 use crate::settings;
 
+/// The removed topics whose ids the metadata has dropped, each with the brokers that have deleted their replicas.
+#[derive(Default)]
+pub struct ForgottenTopics(BTreeMap<TopicId, BTreeSet<NodeId>>);
+
+impl ForgottenTopics {
+    pub fn observe(&mut self, delta: &Delta) {
+        let remaining: BTreeSet<TopicId> = delta.after().removed_topics().iter().map(|(_, id)| id).collect();
+        for (_, id) in delta.before().removed_topics().iter().filter(|(_, id)| !remaining.contains(id)) {
+            self.0.insert(id, delta.after().brokers().map(|broker| broker.node_id).collect());
+        }
+    }
+
+    /// A disk that is reverted to a snapshot can bring deleted replicas back.
+    pub fn note_old_disk(&mut self, node: NodeId) {
+        for brokers in self.0.values_mut() {
+            brokers.remove(&node);
+        }
+    }
+
+    /// Any other broker, such as one that was unregistered meanwhile, cannot learn that the topic was deleted. It sets
+    /// its replicas aside.
+    fn explains(&self, node: NodeId, name: &str) -> bool {
+        name.ends_with(".unknown")
+            && self
+                .0
+                .iter()
+                .any(|(id, brokers)| name.starts_with(&id.to_string()) && !brokers.contains(&node))
+    }
+}
+
 /// See [`super::Invariants::check_moves_completed`].
 pub fn check_moves_completed(
     image: &Image,
     machines: &[Machine],
     expected: &ExpectedReplicas,
+    forgotten: &ForgottenTopics,
 ) -> CheckResult {
     if let Some(topic_partition) = image.reassigning_partitions().next() {
         return Err(format!(
@@ -42,6 +73,7 @@ pub fn check_moves_completed(
         {
             names.extend(machine.disk.contents().list(dir).map_err(|error| error.to_string())?);
         }
+        names.retain(|name| !forgotten.explains(node, name));
         check_no_strays(image, node, &names)
     })
 }
@@ -87,5 +119,18 @@ mod tests {
         assert!(holds(1, format!("{topic_partition}.deleted")).is_err(), "it is only half deleted");
         let twice = vec![topic_partition.to_string(); 2];
         assert!(check_no_strays(&image, NodeId::new(1), &twice).is_err(), "two directories have it");
+    }
+
+    #[test]
+    fn only_a_broker_that_missed_a_removal_may_set_its_replicas_aside() {
+        let forgotten = ForgottenTopics([(TopicId::new(7), [NodeId::new(1)].into())].into());
+        let explains = |node, topic, suffix| {
+            let replica = TopicPartition::new(TopicId::new(topic), PartitionIndex::new(0));
+            forgotten.explains(NodeId::new(node), &format!("{replica}{suffix}"))
+        };
+        assert!(explains(2, 7, ".unknown"));
+        assert!(!explains(1, 7, ".unknown"));
+        assert!(!explains(2, 8, ".unknown"));
+        assert!(!explains(2, 7, ""));
     }
 }
