@@ -7,7 +7,7 @@ use rand::RngExt;
 use super::damage::Tier;
 use super::{Fault, FaultContext, Injection};
 use crate::machine::Termination;
-use crate::programs;
+use crate::{programs, replica_files};
 
 pub struct BitFlip {
     tier: Tier,
@@ -35,11 +35,18 @@ impl Fault for BitFlip {
             return None;
         }
         let segments_only = context.random.random_bool(0.5);
-        let disk = context.world.machine(host).disk.clone();
+        let machine = context.world.machine(host);
+        let disk = machine.disk.clone();
+        let awaiting = replica_files::awaiting_recovery_point(machine);
+        let exempt: Vec<_> =
+            awaiting.into_iter().filter_map(|it| replica_files::folder(machine, it)).collect();
         let is_in_tier =
             |path: &Path| path.starts_with(programs::METADATA_DIR) == (tier == Tier::Controllers);
-        let rot =
-            disk.flip_bit(context.random, &|path| is_in_tier(path) && (!segments_only || is_segment(path)))?;
+        let is_eligible = |path: &Path| match is_segment(path) {
+            true => !exempt.iter().any(|folder| path.starts_with(folder)),
+            false => !segments_only,
+        };
+        let rot = disk.flip_bit(context.random, &|path| is_in_tier(path) && is_eligible(path))?;
         let restart = context.random.random_bool(0.5);
         let detail = format!("byte {} of {}, restart: {restart}", rot.at, rot.path.display());
         context.damage.add_bit_flip(context.world, host, rot);
