@@ -4,7 +4,7 @@
 use self::Occasion::{Always, During, OlderThanTopic};
 use super::application::Application;
 use super::application::Workload::{self, Member, Producer, Standalone, Transactional};
-use super::plan::Operation::{self, AddPartitions, Compaction, Recreate, Upgrade};
+use super::plan::Operation::{self, AddPartitions, Compaction, Election, Recreate, Upgrade};
 use super::plan::Step;
 use super::workloads::HANG;
 use crate::clients::Library::{self, *};
@@ -143,6 +143,14 @@ const KNOWN_ERRORS: &[KnownError] = &[
         occasion: During(Compaction),
         texts: &["OutOfOrderSequenceNumber", "OUT_OF_ORDER_SEQUENCE_NUMBER"],
         reason: "Kafka's new leader expects an earlier sequence number when compaction has removed the last record",
+    },
+    KnownError {
+        source: Source::OnlyKafka,
+        libraries: &[KafkaGo],
+        workloads: &[Member],
+        occasion: During(Election),
+        texts: &["[5] Leader Not Available"],
+        reason: "it passes on the retriable error that Kafka can return just after an election",
     },
     KnownError {
         source: Source::Manual,
