@@ -55,6 +55,8 @@ pub(super) enum Harness {
     RemoteLog,
     /// Reads at a follower whose leader is scripted.
     FollowerReads,
+    /// A leader's responses to repeated and delayed transaction markers.
+    MarkerFencing,
 }
 
 /// How a harness is run.
@@ -246,6 +248,10 @@ impl Harness {
                     "shard::worker::tests::follower_reads::a_follower_serves_nothing_until_its_log_matches",
                 ],
             ),
+            Self::MarkerFencing => unit_tests(
+                ("fencing of markers", "core", "vltava_broker_core"),
+                &["shard::worker::tests::transactions::a_delayed_marker_does_not_end_the_next_transaction"],
+            ),
             Self::ScheduleStates => unit_tests(
                 ("states of schedules", "services", "vltava_broker_services"),
                 &["schedules::state_host::tests::only_the_last_load_stores_and_only_forwards"],
@@ -374,8 +380,8 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         SeededBug::SkipsAddedPartitions | SeededBug::RedrivesOverNewerValues | SeededBug::RedrivesAborted => {
             &[Harness::ClusterWithCombinations]
         }
+        SeededBug::AcceptsStaleMarkers => &[Harness::MarkerFencing],
         SeededBug::ReportsGapAfterRefusal
-        | SeededBug::AcceptsStaleMarkers
         | SeededBug::ReportsStaleWatermark
         | SeededBug::ReleasesUnfinishedPartition
         | SeededBug::IgnoresLostFirstSegment => &[Harness::ShortClusterRuns],

@@ -35,6 +35,11 @@ use crate::wake_set::WakeSet;
 
 const LEADER: NodeId = NodeId::new(2);
 
+/// Enables the seeded bug that `cargo xtask mutants` names, if any.
+fn plant_bug() {
+    vltava_model::seeded::plant(std::env::var(vltava_model::seeded::VARIABLE).ok().as_deref()).unwrap();
+}
+
 fn partition() -> TopicPartition {
     TopicPartition::new(TopicId::new(7), PartitionIndex::new(0))
 }

@@ -122,6 +122,7 @@ impl Follower {
 
 #[test]
 fn a_follower_serves_only_committed_records() {
+    plant_bug();
     let mut follower = follower();
     assert_eq!([0, 3, 4, 5].map(|offset| follower.served_until(offset)), [3, 3, 4, 5]);
     assert_eq!(follower.route(NEAR_ME, 6), Route::ToLeader(PEER));
@@ -131,6 +132,7 @@ fn a_follower_serves_only_committed_records() {
 
 #[test]
 fn a_follower_serves_nothing_until_its_log_matches() {
+    plant_bug();
     let mut follower = follower();
     let begun_before = follower.local_position(0);
     follower.assign(2);

@@ -120,6 +120,7 @@ fn send_marker(
 
 #[test]
 fn a_delayed_marker_does_not_end_the_next_transaction() {
+    plant_bug();
     let mut alone = alone();
     alone.send_together([part(0, 0, Some(0))]);
     assert_eq!(send_marker(&mut alone, 1, 7, 11), Ok(1));
