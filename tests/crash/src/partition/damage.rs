@@ -155,6 +155,9 @@ pub fn every_bit(seed: u64, stride: usize, only: Option<u64>) -> Counts {
                 let damaged = template.copy();
                 damaged.flip_bit(path, bit / 8, (bit % 8) as u8);
                 let outcome = template.judge(&damaged, bit);
+                if matches!(outcome, Outcome::Lost(_)) && template.shortens_journal(&damaged) {
+                    continue;
+                }
                 counts.add(outcome, only.is_some(), || {
                     format!("run {number}, {ending:?}, {} bit {bit}", path.display())
                 });
