@@ -111,7 +111,7 @@ spec:
       containers:
         - name: vltava
           # Build deploy/container/Containerfile, and push it to a registry of yours. It has no shell.
-          image: registry.example.com/vltava:0.6.0
+          image: registry.example.com/vltava:0.7.0
           env:
             - name: POD
               valueFrom:

@@ -54,6 +54,7 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         timestamp_before_max_ms: _,
         timestamp_after_max_ms: _,
         schema_validation: _,
+        allows_unsafe_leader_acks: _,
         // Read by the partition's state machine: `settings`.
         min_insync_replicas: _,
         min_insync_racks: _,

@@ -11,7 +11,7 @@ use std::fmt;
 pub struct Level(u32);
 
 /// The first release that can read each level, from level 1 on.
-const RELEASES: &[&str] = &["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0"];
+const RELEASES: &[&str] = &["0.1.0", "0.2.0", "0.3.0", "0.4.0", "0.5.0", "0.6.0", "0.7.0"];
 
 impl Level {
     /// The level of release 0.1.0, and of a node that has no metadata yet.
@@ -146,6 +146,23 @@ impl Level {
     /// Kafka's group configs without an effect, which earlier releases could not delete.
     #[doc(hidden)]
     pub const IGNORED_GROUP_CONFIGS: Self = Self(6);
+    /// `unsafe.leader.acks.enable`, which earlier releases do not know.
+    #[doc(hidden)]
+    pub const LEADER_ACKS_CONFIG: Self = Self(7);
+    /// The evidence that a log had a `log-state`, and that a replica had fsynced its high watermark. Earlier releases
+    /// do not maintain it.
+    #[doc(hidden)]
+    pub const RECOVERY_EVIDENCE: Self = Self(7);
+    /// Topics that gain replicas as brokers join: earlier releases would drop that mark.
+    #[doc(hidden)]
+    pub const REPLICA_GROWTH: Self = Self(7);
+    /// Leader epochs that continue above those of a deleted topic with the same name: earlier releases would forget
+    /// them.
+    #[doc(hidden)]
+    pub const RECREATED_TOPIC_EPOCHS: Self = Self(7);
+    /// Stored corrections of a wrong clock, which earlier releases do not know.
+    #[doc(hidden)]
+    pub const CLOCK_CORRECTIONS: Self = Self(7);
 
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);

@@ -54,6 +54,7 @@ const LOCAL: &[&str] = &[
     TIERING,
     "segment.index.bytes",
     "unclean.leader.election.enable",
+    "unsafe.leader.acks.enable",
     "unsafe.partition.growth.enable",
     "unsafe.redrive.enable",
 ];

@@ -518,6 +518,12 @@ keys! {
         ConfigKind::Text, "", "5b1c0e9ad2f34c7e8a6b3d9f01c2e4a7",
         "The cluster whose built-in schema registry writes to the topic `_schemas`. The registry sets this \
          before its first write. It has no effect on other topics. Kafka has no such config.");
+    #[doc(hidden)]
+    UNSAFE_LEADER_ACKS_ENABLE = cluster_wide_default("unsafe.leader.acks.enable", "unsafe.leader.acks.enable",
+        ConfigKind::Boolean, "false", "true",
+        "Whether the leader alone acknowledges a write with acks=1, as in Kafka. A change of leader can then \
+         lose acknowledged records. Otherwise such a write waits like one with acks=all, unless flush.messages \
+         is greater than 1. Kafka has no such config.");
     UNSAFE_PARTITION_GROWTH_ENABLE = cluster_wide_default("unsafe.partition.growth.enable",
         "unsafe.partition.growth.enable", ConfigKind::Boolean, "false", "true",
         "Whether partitions can be added while scheduled or key-ordered records are unfinished. That is safe \

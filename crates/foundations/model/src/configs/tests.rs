@@ -86,6 +86,7 @@ fn topics_have_the_configs_that_are_promised() {
         "segment.jitter.ms",
         "segment.ms",
         "unclean.leader.election.enable",
+        "unsafe.leader.acks.enable",
         "unsafe.partition.growth.enable",
         "unsafe.redrive.enable",
     ];

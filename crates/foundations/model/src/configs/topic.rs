@@ -95,6 +95,8 @@ pub struct TopicConfig {
     pub is_delete_protected: bool,
     /// `errors.deadletterqueue.group.enable`.
     pub takes_dead_letters: bool,
+    /// `unsafe.leader.acks.enable`.
+    pub allows_unsafe_leader_acks: bool,
     /// `unsafe.partition.growth.enable`.
     pub allows_unsafe_growth: bool,
     /// `unsafe.redrive.enable`.
@@ -208,6 +210,7 @@ impl TopicConfig {
             max_compaction_lag_ms: layers.integer(&table::MAX_COMPACTION_LAG_MS)?.max(min_compaction_lag_ms),
             is_delete_protected: layers.boolean(&table::DELETE_PROTECTION)?,
             takes_dead_letters: layers.boolean(&table::DEAD_LETTER_GROUP_ENABLE)?,
+            allows_unsafe_leader_acks: layers.boolean(&table::UNSAFE_LEADER_ACKS_ENABLE)?,
             allows_unsafe_growth: layers.boolean(&table::UNSAFE_PARTITION_GROWTH_ENABLE)?,
             allows_unsafe_redrive: layers.boolean(&table::UNSAFE_REDRIVE_ENABLE)?,
             schema_validation: SchemaValidation::from_layers(layers)?,
