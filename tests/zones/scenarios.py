@@ -62,20 +62,17 @@ def follower_failures() -> None:
 
 
 def isolated_leader() -> None:
-    """Clients with default settings leave a leader that only they can reach, which ends the loss with acks=1."""
+    """Clients with default settings leave a leader that only they can reach, and lose nothing with acks=1."""
     cluster = Cluster()
     leader = NODES[3]
     workload = Workload(cluster, [NODES[3:]], leader.zone, [ACKS_1, *DEFAULTS], DEFAULTS)
     cluster.network.cut([leader], NODES)
     workload.wait_for_progress()
-    unsafe = workload.producers[0]
-    resumed_at = unsafe.next_sequence
+    producer = workload.producers[0]
     workload.wait_for_progress(30)
-    # Leadership returns after the cut, and any change of the leader may lose records with acks=1.
-    during_cut = range(resumed_at, resumed_at + 30)
     [log] = workload.finish()
-    lost = [sequence for sequence in lost_sequences(unsafe, log) if sequence in during_cut]
-    assert not lost, f"the producer with acks=1 returned to the isolated leader: {lost}"
+    lost = lost_sequences(producer, log)
+    assert not lost, f"the producer with acks=1 lost acknowledged records: {lost}"
 
 
 def isolated_zone() -> None:

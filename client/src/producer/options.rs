@@ -19,7 +19,7 @@ pub enum Acks {
     /// When every in-sync replica has it on stable storage.
     #[default]
     All,
-    /// When the leader has it.
+    /// As `All`. Only on topics with `flush.messages` above 1 or `unsafe.leader.acks.enable`: when the leader has it.
     Leader,
     /// At once. It may be lost.
     None,

@@ -81,7 +81,7 @@ pub struct Partition {
 pub enum Acks {
     /// No response, so the outcome is unknown.
     None,
-    /// Acknowledged once the leader has the record, which may be lost with the leader.
+    /// `acks=1`, which must be as durable as [`Self::All`].
     Leader,
     /// Acknowledged once every in-sync replica has the record.
     All,

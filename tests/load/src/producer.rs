@@ -35,6 +35,8 @@ pub type BatchOutcome = Outcome<Option<Offset>>;
 pub struct Producer {
     /// How long a broker waits for replication.
     ack_timeout: Duration,
+    /// As on the wire.
+    acks: i16,
     cluster: Cluster,
     partitions: BTreeMap<PartitionRef, PartitionProducer>,
 }
@@ -64,7 +66,13 @@ impl PendingBatch {
 
 impl Producer {
     pub fn new(cluster: Cluster) -> Self {
-        Self { ack_timeout: REQUEST_TIMEOUT, cluster, partitions: BTreeMap::new() }
+        Self { ack_timeout: REQUEST_TIMEOUT, acks: -1, cluster, partitions: BTreeMap::new() }
+    }
+
+    /// Sends `acks=1` instead of `acks=all`.
+    #[must_use]
+    pub fn with_leader_acks(self) -> Self {
+        Self { acks: 1, ..self }
     }
 
     /// Writes batches to a partition, and calls `on_outcome` with the index and outcome of each as soon as it
@@ -132,7 +140,10 @@ impl Producer {
         self.stamp_batches(topic.partitions[index], pending_batches).await?;
         let mut responses = Vec::with_capacity(pending_batches.len());
         for pending in pending_batches.iter_mut() {
-            let request = produce_request(topic, index, &pending.batch, self.ack_timeout);
+            let request = ProduceRequest {
+                acks: self.acks,
+                ..produce_request(topic, index, &pending.batch, self.ack_timeout)
+            };
             responses.push((connection.call(PRODUCE, &request), pending.may_be_written));
             // Until a response says otherwise, even if this future is cancelled.
             pending.may_be_written = true;

@@ -335,7 +335,12 @@ impl Load {
         }
         if runs(Workload::Kafka) || runs(Workload::Compaction) || runs(Workload::Groups) {
             let run = || scope(Workload::Kafka);
-            self.spawn(kafka::produce(run(), format!("Kafka producer {number}"), bursts));
+            let name = format!("Kafka producer {number}");
+            if number.is_multiple_of(2) && !crate::settings::get().has_relaxed_topics {
+                self.spawn(kafka::produce_with_leader_acks(run(), name, bursts));
+            } else {
+                self.spawn(kafka::produce(run(), name, bursts));
+            }
         }
         if runs(Workload::Kafka) || runs(Workload::Compaction) {
             let run = || scope(Workload::Kafka);

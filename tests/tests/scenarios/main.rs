@@ -54,6 +54,7 @@
 //! | `addresses` | IPv6 addresses, and unreachable advertised ones |
 //! | `kafka` | the listeners for clients of Apache Kafka |
 //! | `kafka_clients` | requests as different Kafka clients and their older versions send them |
+//! | `acknowledgements` | `acks=1` on topics with and without strict durability |
 //! | `watermarks` | a new leader that does not know its high watermark yet |
 //! | `members` | members of consumer groups whose partitions the coordinator assigns |
 //! | `subscribers` | members of one group by gRPC and by Kafka's protocol, some of which die |
@@ -86,6 +87,7 @@
 //! `VLTAVA_BIN` runs another binary, `VLTAVA_ROUNDS` makes loops longer, `VLTAVA_SEED` repeats a run,
 //! `VLTAVA_KEEP` keeps the nodes' files of a scenario that failed.
 
+mod acknowledgements;
 mod acls_from_kafka;
 mod activity;
 mod addresses;

@@ -175,7 +175,8 @@ fn a_broker_that_reaches_only_other_brokers_learns_from_them_that_it_is_fenced()
 
 #[test]
 fn brokers_keep_serving_while_no_controller_can_replace_them() {
-    let mut cluster = start(3, Network::Direct, "");
+    // The last write below has no followers.
+    let mut cluster = start(3, Network::Direct, "unsafe.leader.acks.enable = true");
     wait_writable(&cluster, 2);
     cluster.pause(1);
     assert_keeps_serving(&cluster, Acks::All);

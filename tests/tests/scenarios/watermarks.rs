@@ -35,7 +35,7 @@ fn a_new_leader_lists_no_offset_before_it_knows_its_high_watermark() {
         extra: patient.to_owned(),
         ..ClusterOptions::default()
     });
-    create(&cluster, TOPIC, 1, 3, &["min.insync.replicas=1"]);
+    create(&cluster, TOPIC, 1, 3, &["min.insync.replicas=1", "unsafe.leader.acks.enable=true"]);
     wait_in_sync(&cluster, TOPIC, 1, 3);
     let old = cluster.leader(TOPIC, 0);
     let followers: Vec<_> = (2..=4).filter(|id| *id != old).collect();
@@ -107,6 +107,9 @@ fn a_leader_that_restarts_without_followers_serves_committed_records_and_reports
     restart(&mut cluster);
     assert_serves(&cluster, 2, 2);
 
+    cluster
+        .cli(&["configs", "alter", "--topic", TOPIC, "--add-config", "unsafe.leader.acks.enable=true"])
+        .ok();
     cluster.cli_with(&["produce", TOPIC, "--acks", "1"], b"uncommitted\n").ok();
     restart(&mut cluster);
     assert_serves(&cluster, 2, 3);

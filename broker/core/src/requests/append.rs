@@ -337,7 +337,7 @@ async fn prepare(
     let command = Command::Produce(Box::new(Produce {
         partition: handle.partition(),
         batch,
-        acks: append.acks,
+        acks: effective_acks(append.acks, &config),
         deadline: now + timeout,
         expected_epoch,
         origin,
@@ -345,6 +345,15 @@ async fn prepare(
     }));
     let is_fire_and_forget = append.acks == Acks::None;
     Ok((QueuedAppend { handle, reply, append_time_ms, is_fire_and_forget, arrived_at: now }, command))
+}
+
+/// Many clients default to `acks=1`, and the next leader may lack what only this one has. So a topic that promises
+/// durability acknowledges only committed records.
+fn effective_acks(requested: Acks, config: &TopicConfig) -> Acks {
+    match requested {
+        Acks::Leader if config.is_synced() && !config.allows_unsafe_leader_acks => Acks::All,
+        requested => requested,
+    }
 }
 
 fn no_transactional_id() -> Refusal {

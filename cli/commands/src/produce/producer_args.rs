@@ -48,7 +48,7 @@ pub enum Acks {
     #[default]
     #[value(alias = "-1")]
     All,
-    /// Wait for the leader only
+    /// Wait for the leader only, if the topic allows that; otherwise as `all`
     #[value(name = "1", alias = "leader")]
     Leader,
     /// Do not wait; records can be lost

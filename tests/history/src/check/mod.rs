@@ -235,8 +235,7 @@ impl Checker {
         let total = match (&produce.outcome, produce.acks) {
             (Outcome::Failed(_), _) => &mut self.counts.failed,
             (Outcome::Unknown(_), _) => &mut self.counts.unknown,
-            (Outcome::Ok(_), Acks::All) => &mut self.counts.acked,
-            (Outcome::Ok(_), Acks::Leader) => &mut self.counts.acked_weakly,
+            (Outcome::Ok(_), Acks::Leader | Acks::All) => &mut self.counts.acked,
             (Outcome::Ok(_), Acks::None) => &mut self.counts.sent_without_acks,
         };
         *total += count;

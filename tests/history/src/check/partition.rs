@@ -14,13 +14,11 @@ use crate::event::{
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum AttemptOutcome {
-    /// With acks=all, at this offset.
+    /// At this offset.
     Acked(u64),
-    /// With acks=1, at this offset.
-    AckedByLeader(u64),
-    /// With acks=all, but the response had no offset.
+    /// The response had no offset.
     AckedSomewhere,
-    /// Sent with acks=0, or with acks=1 and the response had no offset.
+    /// Sent with acks=0.
     Unanswered,
     Unknown,
     Failed,
@@ -127,10 +125,9 @@ impl PartitionState {
 
     pub(super) fn produced(&mut self, produce: &Produce, event: u32) {
         let outcome = match (&produce.outcome, produce.acks) {
-            (Outcome::Ok(Some(offset)), Acks::All) => AttemptOutcome::Acked(offset.get()),
-            (Outcome::Ok(Some(offset)), Acks::Leader) => AttemptOutcome::AckedByLeader(offset.get()),
-            (Outcome::Ok(None), Acks::All) => AttemptOutcome::AckedSomewhere,
-            (Outcome::Ok(_), _) => AttemptOutcome::Unanswered,
+            (Outcome::Ok(_), Acks::None) => AttemptOutcome::Unanswered,
+            (Outcome::Ok(Some(offset)), _) => AttemptOutcome::Acked(offset.get()),
+            (Outcome::Ok(None), _) => AttemptOutcome::AckedSomewhere,
             (Outcome::Unknown(_), _) => AttemptOutcome::Unknown,
             (Outcome::Failed(_), _) => AttemptOutcome::Failed,
         };

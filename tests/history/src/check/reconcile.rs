@@ -221,10 +221,10 @@ impl Reconciler<'_> {
     fn check_record(&mut self, producer: ClientRef, attempt: &Attempt, at: u64, found: &[StoredRecord]) {
         let seq = attempt.seq + at;
         match (attempt.outcome, found) {
-            (AttemptOutcome::Acked(base) | AttemptOutcome::AckedByLeader(base), [_, ..]) => {
+            (AttemptOutcome::Acked(base), [_, ..]) => {
                 let acked = base + at;
                 if found.iter().any(|stored| stored.offset == acked) {
-                    self.counts.verified += u64::from(matches!(attempt.outcome, AttemptOutcome::Acked(_)));
+                    self.counts.verified += 1;
                     return;
                 }
                 self.explain_hole(acked);
@@ -238,10 +238,6 @@ impl Reconciler<'_> {
                 });
             }
             (AttemptOutcome::Acked(base), []) => self.check_missing(producer, seq, base + at, attempt),
-            (AttemptOutcome::AckedByLeader(base), []) => {
-                self.explain_hole(base + at);
-                self.counts.weakly_lost += 1;
-            }
             (AttemptOutcome::AckedSomewhere, [_, ..]) => self.counts.verified += 1,
             (AttemptOutcome::AckedSomewhere, []) => self.check_missing_without_offset(producer, seq, attempt),
             (AttemptOutcome::Unanswered, _) => {}

@@ -210,10 +210,6 @@ pub struct Counts {
     pub trimmed: u64,
     /// Of these, read as an invalid record, which is a violation of its own.
     pub damaged: u64,
-    /// Acknowledged by the leader alone.
-    pub acked_weakly: u64,
-    /// Of these, lost, which is allowed.
-    pub weakly_lost: u64,
     /// Sent with acks=0.
     pub sent_without_acks: u64,
     /// Of unknown outcome.

@@ -30,7 +30,7 @@ pub use follow::follow;
 pub use group_member::consume_in_group;
 pub use process::process;
 pub(super) use produce::produce_to;
-pub use produce::{produce, produce_pipelined};
+pub use produce::{produce, produce_pipelined, produce_with_leader_acks};
 pub use transact::transact;
 
 /// The topics of [`transact`] and [`process`]. No other workload writes to them.

@@ -17,7 +17,12 @@ const IN_FLIGHT_MAX: usize = 5;
 
 /// Writes until the run is stopped, and returns when every record has an outcome.
 pub async fn produce(run: Run, name: String, bursts: BurstOptions) {
-    produce_to(run, name, bursts, Run::pick_topic, |_| None).await;
+    produce_to(run, name, bursts, Acks::All, Run::pick_topic, |_| None).await;
+}
+
+/// The same with `acks=1`, the default of many clients. The topics must not relax their durability.
+pub async fn produce_with_leader_acks(run: Run, name: String, bursts: BurstOptions) {
+    produce_to(run, name, bursts, Acks::Leader, Run::pick_topic, |_| None).await;
 }
 
 /// The same to the topics that `pick_topic` returns. `key_of` takes the sequence number of a record that needs
@@ -26,12 +31,16 @@ pub async fn produce_to(
     run: Run,
     name: String,
     bursts: BurstOptions,
+    acks: Acks,
     pick_topic: fn(&Run, &mut StdRng) -> Option<Topic>,
     key_of: fn(u64) -> Option<Vec<u8>>,
 ) {
     let mut random = run.random(&name);
     let client = run.recorder().client(&name, Role::IdempotentProducer);
     let mut producer = Producer::new(run.kafka_cluster(&name));
+    if acks == Acks::Leader {
+        producer = producer.with_leader_acks();
+    }
     let mut next_seq: BTreeMap<PartitionRef, u64> = BTreeMap::new();
     while !run.is_stopped() {
         pause(&mut random, bursts.pause_max).await;
@@ -60,7 +69,7 @@ pub async fn produce_to(
                 partition,
                 seq,
                 count,
-                acks: Acks::All,
+                acks,
                 invoked,
                 completed: run.now(),
                 outcome,

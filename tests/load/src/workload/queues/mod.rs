@@ -138,5 +138,6 @@ pub async fn create(administrator: &Administrator, partitions: u32) -> Result<()
 /// Writes records with a few keys until the run is stopped.
 pub async fn produce(run: Run, name: String) {
     let key_of = |seq| (seq % KEYS > 0).then(|| vec![(seq % KEYS) as u8]);
-    kafka::produce_to(run, name, BURSTS, |run, _| run.topic(JOBS), key_of).await;
+    kafka::produce_to(run, name, BURSTS, vltava_history::event::Acks::All, |run, _| run.topic(JOBS), key_of)
+        .await;
 }
