@@ -133,6 +133,7 @@ impl Replica {
             log_end,
             durable_end: log_end,
             last_epoch: None,
+            recent_epochs: Default::default(),
             first_batch: Offset::ZERO,
         }));
     }

@@ -4,6 +4,7 @@
 //! logs may have lost records. It must not know brokers, sessions or configs.
 //!
 //! The rules, in the order in which they apply:
+//! - A leader may hand over to a replica whose log contains its own. It stays eligible.
 //! - A leader that stays in the ISR stays the leader. A replica that must not lead is removed from the ISR
 //!   first.
 //! - Otherwise the first replica, in the order of the assignment, that is in the ISR and may lead; one on a
@@ -123,6 +124,8 @@ pub struct PartitionChange<'a> {
     preferred: Option<NodeId>,
     /// The replica that an operator has made the leader.
     chosen: Option<NodeId>,
+    /// The replica to which the leader hands over.
+    successor: Option<NodeId>,
     recovery: LeaderRecovery,
     may_complete_reassignment: bool,
     level: Level,
@@ -158,6 +161,7 @@ impl<'a> PartitionChange<'a> {
             returned: None,
             preferred: None,
             chosen: None,
+            successor: None,
             recovery: before.leader_recovery,
             may_complete_reassignment: true,
             level: Level::FIRST,
@@ -278,6 +282,18 @@ impl<'a> PartitionChange<'a> {
         self.with_isr(Vec::new())
     }
 
+    /// Elects a replica whose log contains the leader's. The members of the ISR move to the ELR. If the successor alone
+    /// can commit records, there is no ELR, and they stay in the ISR instead.
+    #[must_use]
+    pub fn handing_over(mut self, successor: NodeId) -> Self {
+        self.successor = Some(successor);
+        if !self.rules.is_enough(&[successor], self.before.effective_replica_count(), &self.racks) {
+            self.isr.clear();
+        }
+        self.isr.push(successor);
+        self
+    }
+
     /// Elects this replica if it is in the ISR, even if another leads.
     #[must_use]
     pub fn preferring(mut self, preferred: Option<NodeId>) -> Self {
@@ -375,6 +391,10 @@ impl<'a> PartitionChange<'a> {
     fn elect(&self, after: &PartitionImage) -> ElectionOutcome {
         if let Some(chosen) = self.chosen {
             return ElectionOutcome::Unclean(chosen);
+        }
+        if let Some(successor) = self.successor {
+            vltava_model::mark_branch!(LeaderHandover);
+            return ElectionOutcome::Clean(successor);
         }
         let in_order = || after.replicas.iter().copied();
         let may_lead = |node: &NodeId| (self.may_lead)(*node) && !after.is_damaged(*node);

@@ -13,7 +13,6 @@ use vltava_commitlog::directory::{DirectoryError, LogDirectory};
 use vltava_commitlog::durability::{Journal, JournalMetricsSnapshot, StoredFrames};
 use vltava_commitlog::log::{IndexCache, LastAppend, TailBudget};
 use vltava_model::{BrokerEpoch, ClusterId, DirectoryId, TopicPartition};
-use vltava_partition::StoredWatermark;
 use vltava_storage::{FilePool, FilePoolMetrics, Storage};
 use vltava_threads::lock;
 
@@ -38,6 +37,7 @@ mod unknown;
 pub use damage::RecreateError;
 pub use deletion::DeletedFiles;
 pub use durability::Journaling;
+use high_watermarks::StoredOffsets;
 pub use open_log::OpenLogError;
 use partition_checkpoint::{CheckpointEntry, PartitionCheckpoint};
 use placement::Placement;
@@ -56,7 +56,7 @@ struct Directory {
     synced: Arc<SyncedOffsets>,
     points: Arc<SharedRecoveryPoints>,
     appends: PartitionCheckpoint<LastAppend>,
-    watermarks: PartitionCheckpoint<StoredWatermark>,
+    watermarks: Arc<PartitionCheckpoint<StoredOffsets>>,
     /// The broker epoch of the previous process, if it shut down cleanly.
     clean_epoch: Option<BrokerEpoch>,
     /// Whether that process closed all logs.
@@ -87,6 +87,8 @@ pub struct Directories {
     unknown: Mutex<Vec<PathBuf>>,
     /// Orders the writes of broker epochs and metadata positions.
     storing_evidence: Mutex<()>,
+    /// Whether the feature level allows checkpoints with durable ends.
+    has_durable_ends: Arc<AtomicBool>,
     failed: watch::Sender<BTreeSet<DirectoryId>>,
     tails: TailBudget,
     indexes: IndexCache,

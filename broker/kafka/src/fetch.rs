@@ -417,6 +417,9 @@ async fn diverging(
     if shared.leader_epoch() == Some(last) && position.offset <= shared.log_end() {
         return Ok(None);
     }
+    if position.offset > shared.log_end() {
+        read::confirm_leadership(&context.state, position).await?;
+    }
     let end = inspect::epoch_end(&context.state, &position.handle, position.epoch, last).await?;
     let Some(end) = end else {
         read::confirm_leadership(&context.state, position).await?;

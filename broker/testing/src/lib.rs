@@ -212,6 +212,7 @@ pub async fn lead(state: &Arc<BrokerState>, partition: TopicPartition, topic: &s
         standbys: Vec::new(),
         config: Arc::new(TopicConfig { min_insync_replicas: 1, ..TopicConfig::default() }),
         cluster: ClusterConfig::default(),
+        level: vltava_model::Level::HIGHEST,
         shared: shared.clone(),
         directory: state.directories.place(partition, None),
     };

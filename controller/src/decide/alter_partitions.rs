@@ -4,6 +4,9 @@
 //! that if enough others are in sync and sent a heartbeat recently, so that a leader does not hand over to
 //! replicas that died before it.
 //!
+//! A leader that names only a replica outside the ISR hands over to it: it has found that replica's log to contain its own,
+//! and appends nothing until the proposal is decided.
+//!
 //! The change that brings the last awaited replica in sync also ends the partition's reassignment.
 //!
 //! A retried request, whose first response was lost, is answered from the state that it caused. Errors tell
@@ -12,7 +15,8 @@
 use vltava_metadata::{BrokerState, LeaderRecovery, PartitionImage, record};
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{
-    BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId, TopicPartition,
+    BrokerEpoch, ErrorCode, LeaderEpoch, Level, NodeId, PartitionEpoch, PartitionIndex, TopicId,
+    TopicPartition,
 };
 use vltava_proto::v1::{
     AlterPartition, AlterPartitionResult, AlterPartitionsRequest, AlterPartitionsResponse, MetadataRecord,
@@ -111,18 +115,27 @@ fn alter(view: &View, node: NodeId, proposal: &AlterPartition) -> Result<AlterOu
     }
     let rules = TopicRules::of(view, topic).elections();
     check_members(image, &isr)?;
-    match isr.contains(&node) {
-        true => check_recovery(image, &isr, recovery)?,
-        false => check_step_down(view, image, rules, &isr, recovery)?,
+    let successor = match isr[..] {
+        [only] if !image.isr.contains(&only) => Some(only),
+        _ => None,
+    };
+    match successor {
+        Some(successor) => check_handover(view, image, successor)?,
+        None if isr.contains(&node) => check_recovery(image, &isr, recovery)?,
+        None => check_step_down(view, image, rules, &isr, recovery)?,
     }
     check_eligible(view, image, node, proposal)?;
 
-    // A leader that shuts down hands over as soon as another replica is in sync.
-    let others: Vec<_> = isr.iter().copied().filter(|member| view.may_lead(*member, image)).collect();
-    let target = if others.is_empty() { isr } else { others };
     let may_lead = |other: NodeId| view.may_lead(other, image);
-    let target = in_order(image, &target);
-    let after = view.change(image, rules, &may_lead).with_isr(target).with_recovery(recovery).build();
+    let change = view.change(image, rules, &may_lead);
+    let after = if let Some(successor) = successor {
+        change.handing_over(successor).build()
+    } else {
+        // A leader that shuts down hands over as soon as another replica is in sync.
+        let others: Vec<_> = isr.iter().copied().filter(|member| may_lead(*member)).collect();
+        let target = if others.is_empty() { isr } else { others };
+        change.with_isr(in_order(image, &target)).with_recovery(recovery).build()
+    };
     let Some(after) = after else {
         let partition = PartitionImage::clone(image);
         return Ok(AlterOutcome { of, partition, record: None, new_leader: None });
@@ -214,6 +227,20 @@ fn check_recovery(image: &PartitionImage, isr: &[NodeId], recovery: LeaderRecove
     Ok(())
 }
 
+fn check_handover(view: &View, image: &PartitionImage, successor: NodeId) -> Result<(), Refusal> {
+    if view.image.level() < Level::LEADER_HANDOVER || image.leader_recovery == LeaderRecovery::Recovering {
+        return Err(ineligible_replica(format!("broker {successor} is not in sync")));
+    }
+    check_alive(view, successor)
+}
+
+fn check_alive(view: &View, node: NodeId) -> Result<(), Refusal> {
+    match view.liveness.has_recent_heartbeat(node, view.now) {
+        true => Ok(()),
+        false => Err(ineligible_replica(format!("broker {node} has sent no recent heartbeat"))),
+    }
+}
+
 /// Checks that a leader may step down for this ISR: each member has all committed records, they are enough to
 /// commit more, and they seem alive.
 fn check_step_down(
@@ -240,9 +267,7 @@ fn check_step_down(
         if !image.isr.contains(member) {
             return Err(ineligible_replica(format!("broker {member} is not in sync")));
         }
-        if !view.liveness.has_recent_heartbeat(*member, view.now) {
-            return Err(ineligible_replica(format!("broker {member} has sent no recent heartbeat")));
-        }
+        check_alive(view, *member)?;
     }
     Ok(())
 }

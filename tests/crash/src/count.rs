@@ -56,7 +56,8 @@ impl Counts {
                 ("LOST", text)
             }
         };
-        if self.samples.len() < SAMPLES {
+        // The samples may also hold the traces of earlier trials, which must not displace the first loss.
+        if self.samples.len() < SAMPLES || self.lost + self.refused == 1 {
             self.samples.push(format!("{what}: {}: {text}", case()));
         }
     }

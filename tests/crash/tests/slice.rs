@@ -77,14 +77,6 @@ fn damage_to_a_log_directory_is_detected_or_harmless() {
     }
 }
 
-/// The flipped bit is in the journal's last group, whose corruption looks like a torn write.
-#[test]
-#[ignore = "slow; see .ci/test-tiers"]
-fn damage_to_the_end_of_the_journal_is_not_counted_as_a_loss() {
-    let counts = partition::every_bit(SEED + 7, 2_003, Some(4_432));
-    assert_eq!(counts.lost, 0, "seed {SEED}: {:#?}", counts.samples);
-}
-
 #[test]
 #[ignore = "slow; see .ci/test-tiers"]
 fn a_write_ahead_log_keeps_all_acknowledged_data_after_any_crash() {

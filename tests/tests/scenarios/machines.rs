@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use vltava_client::{Admin, Client};
 use vltava_cluster::free_port;
+use vltava_model::ErrorCode;
+use vltava_proto::v1::FetchRequest;
 use vltava_tests::fixtures::api::Api;
 use vltava_tests::fixtures::health::{wait_health, warnings};
 use vltava_tests::fixtures::machines::{
@@ -284,6 +286,42 @@ fn a_disk_from_after_the_last_start_gives_up_its_leadership() {
     wait_healthy(&mut cluster);
     assert_eq!(consume(&cluster, TOPIC), records);
     assert_replicas_agree(&mut cluster, "reverted disk", TOPIC, 1);
+}
+
+/// No follower has stored a high watermark for these records, so only the longer logs show what the leader lacks.
+#[test]
+fn a_leader_that_has_lost_its_last_seconds_hands_over_and_resets_no_consumer() {
+    let mut cluster = with_dedicated_controller();
+    let mut records = produce(&cluster, TOPIC, "old");
+    let leader = cluster.leader(TOPIC, 0);
+    let old = snapshot(&cluster, leader);
+    wait_healthy(&mut cluster);
+    records += &produce(&cluster, TOPIC, "new");
+
+    let others: Vec<u32> = (2..=4).filter(|id| *id != leader).collect();
+    for id in &others {
+        cluster.kill(*id);
+        let checkpoint = cluster.log_dirs(*id)[0].join("high-watermark-checkpoint");
+        if checkpoint.exists() {
+            fs::remove_file(checkpoint).expect("it may be deleted");
+        }
+    }
+    cluster.wait_isr(TOPIC, 0, 1);
+    boot_with(&mut cluster, leader, &old);
+    let offset = records.lines().count() as u64;
+    let request = FetchRequest { topic: TOPIC.to_owned(), offset, ..FetchRequest::default() };
+    let api = Api::new(cluster.node(leader).grpc_listens);
+    let first = FetchRequest { offset: 0, ..request.clone() };
+    cluster.eventually("the leader", || api.fetch(first.clone()).map_err(|error| error.to_string()));
+    assert_eq!(
+        api.fetch(request).map(drop).map_err(|error| error.code()),
+        Err(ErrorCode::NotLeaderOrFollower)
+    );
+
+    others.into_iter().for_each(|id| cluster.spawn(id));
+    wait_healthy(&mut cluster);
+    assert_eq!(consume(&cluster, TOPIC), records);
+    assert_replicas_agree(&mut cluster, "lost last seconds", TOPIC, 1);
 }
 
 #[test]

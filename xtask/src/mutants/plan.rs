@@ -299,6 +299,7 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         | SeededBug::NeverProposesAgain
         | SeededBug::AcksBeforeSync
         | SeededBug::AcksBeforeReplication
+        | SeededBug::AppendsDuringHandover
         | SeededBug::TrustsSyncsOfCutRecords => &[Harness::Partition],
         SeededBug::AcksJournalBeforeSync => &[Harness::Cluster, Harness::DirectoryCrashes],
         SeededBug::ForgetsNewNames
@@ -309,8 +310,11 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         | SeededBug::TrustsOldEpochFile
         | SeededBug::ForgetsLogStart
         | SeededBug::KeepsCleanMark
+        | SeededBug::TrustsTruncatedDurableEnd
         | SeededBug::BelievesOldClaims => &[Harness::DirectoryCrashes],
-        SeededBug::IgnoresSideChecksums => &[Harness::DirectoryDamage],
+        SeededBug::IgnoresSideChecksums | SeededBug::FreesJournalBeforeEvidence => {
+            &[Harness::DirectoryDamage]
+        }
         SeededBug::AcksRaftWritesBeforeSync => &[Harness::RaftLogCrashes],
         SeededBug::AdmitsFencedMembers
         | SeededBug::AdmitsOldRegistrations
@@ -388,6 +392,7 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         SeededBug::ReadyWithoutReplicas
         | SeededBug::BarsReturnedVolume
         | SeededBug::ResumesLeadership
+        | SeededBug::TruncatesLongerLogs
         | SeededBug::TrustsRevertedDisk => &[Harness::ClusterWithHealing],
         SeededBug::RestartsAgeOnCopy
         | SeededBug::CountsEvacuatedClocks

@@ -101,6 +101,7 @@ impl Directories {
             return Err(error.into());
         }
         drop(points);
+        self.remove_durable_ends(id, &[partition])?;
         Ok(self.journal_recreation(partition, id, Offset::ZERO)?)
     }
 }

@@ -129,16 +129,16 @@ impl Directories {
         }
     }
 
-    /// Durably removes the partitions' recovery points. Otherwise an empty replica that is placed here later
-    /// would appear to have lost records.
+    /// Durably removes the partitions' recovery points and durable ends. Otherwise an empty replica that is placed
+    /// here later would appear to have lost records.
     fn remove_recovery_points(&self, id: DirectoryId, partitions: &[TopicPartition]) {
         let directory = self.get(id);
         let mut points = directory.points.lock();
         let removed = partitions.iter().filter(|partition| points.known.remove(partition).is_some()).count();
-        if removed == 0 || points.source == CheckpointSource::Lost {
-            return;
-        }
-        if let Err(error) = points.write(&*directory.storage, &directory.path) {
+        let is_unchanged = removed == 0 || points.source == CheckpointSource::Lost;
+        let written = if is_unchanged { Ok(()) } else { points.write(&*directory.storage, &directory.path) };
+        drop(points);
+        if let Err(error) = written.and(self.remove_durable_ends(id, partitions)) {
             tracing::warn!(
                 directory = %directory.path.display(), %error,
                 "cannot remove the recovery points of deleted replicas: if one is assigned to this broker \

@@ -1,6 +1,7 @@
 //! Makes a newly opened log durable: by syncing its segments, or by leaving its records in the journal until
 //! they are synced.
 
+use vltava_commitlog::durability::DurableEnd;
 use vltava_commitlog::log::{Log, LogError, NewerFormat};
 use vltava_model::{DirectoryId, Offset, TopicPartition};
 
@@ -30,6 +31,13 @@ impl Directories {
         journaling: Journaling,
     ) -> Result<Option<Offset>, OpenLogError> {
         let moved = self.make_durable(id, partition, log, journaling)?;
+        let offset = log.log_end();
+        // No truncation removes a record in the epoch in which it was written.
+        if let Some(epoch) =
+            offset.get().checked_sub(1).and_then(|last| log.epochs().epoch_of(Offset::new(last)))
+        {
+            self.record_durable_end(id, partition, DurableEnd { epoch, offset });
+        }
         self.finish_recovery(id, partition);
         Ok(moved)
     }

@@ -106,7 +106,9 @@ impl Directories {
         }
         let dir = lock(&directory.handle).create_partition(partition)?;
         let context = self.log_context(dir, partition, topic_name);
+        let durable_end = directory.watermarks.get(partition).and_then(|stored| stored.durable_end);
         let input = RecoveryInput {
+            durable_end,
             recovery_point: directory.points.lock().of(partition),
             frames: frames.to_vec(),
             clean: directory.are_logs_closed,
@@ -124,9 +126,12 @@ impl Directories {
         if let Some(last) = directory.appends.get(partition) {
             log.restore_last_append(last);
         }
-        // This comes first: once the journal no longer shows the deletion, a stale recovery point would look
-        // like lost records.
+        // This comes first: once the journal no longer shows the deletion, a stale recovery point or durable end
+        // would look like lost records.
         self.correct_recovery_point(id, partition, &log)?;
+        if durable_end.is_some_and(|end| end.offset > log.log_end()) {
+            self.remove_durable_ends(id, &[partition])?;
+        }
         let has_returned = lock(&self.removed).contains(&(id, partition));
         let last = frames.last().map(|frame| &frame.body);
         if has_returned || matches!(last, Some(RecoveredBody::Delete | RecoveredBody::Empty { .. })) {

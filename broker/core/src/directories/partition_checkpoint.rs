@@ -1,13 +1,15 @@
-//! A checkpoint with one entry for each partition of a log directory. Its entries are hints: the file may be
-//! outdated or missing.
+//! A checkpoint with one entry for each partition of a log directory. The file may be outdated or missing.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 use std::sync::Mutex;
 
 use bytes::{Buf, BufMut};
 use vltava_model::{PartitionIndex, TopicId, TopicPartition};
-use vltava_storage::checkpoint::{CheckpointKind, read_checkpoint, write_checkpoint_without_reserve};
+use vltava_storage::checkpoint::{
+    CheckpointKind, read_checkpoint, write_checkpoint, write_checkpoint_without_reserve,
+};
 use vltava_storage::{Storage, is_full};
 use vltava_threads::lock;
 
@@ -34,8 +36,8 @@ pub(super) trait CheckpointEntry: Copy + PartialEq + Send {
 pub(super) struct PartitionCheckpoint<E> {
     /// Never locked during I/O, because shards update it.
     entries: Mutex<BTreeMap<TopicPartition, E>>,
-    /// The payload of the file. Its lock orders the writes.
-    saved: Mutex<Vec<u8>>,
+    /// The payload of the file, if that is known. Its lock orders the writes.
+    saved: Mutex<Option<Vec<u8>>>,
 }
 
 impl<E: CheckpointEntry> PartitionCheckpoint<E> {
@@ -53,7 +55,7 @@ impl<E: CheckpointEntry> PartitionCheckpoint<E> {
             let topic = TopicId::new(bytes.get_u128());
             (TopicPartition::new(topic, PartitionIndex::new(bytes.get_u32())), E::decode(bytes))
         });
-        Self { entries: Mutex::new(entries.collect()), saved: Mutex::new(payload) }
+        Self { entries: Mutex::new(entries.collect()), saved: Mutex::new(Some(payload)) }
     }
 
     pub(super) fn get(&self, partition: TopicPartition) -> Option<E> {
@@ -64,6 +66,15 @@ impl<E: CheckpointEntry> PartitionCheckpoint<E> {
         lock(&self.entries).insert(partition, entry);
     }
 
+    /// Replaces a partition's entry, or removes it.
+    pub(super) fn update(&self, partition: TopicPartition, change: impl FnOnce(Option<E>) -> Option<E>) {
+        let mut entries = lock(&self.entries);
+        match change(entries.get(&partition).copied()) {
+            Some(entry) => entries.insert(partition, entry),
+            None => entries.remove(&partition),
+        };
+    }
+
     /// Drops the partitions that have left the directory, and writes the file if it has changed.
     pub(super) fn save(
         &self,
@@ -71,9 +82,33 @@ impl<E: CheckpointEntry> PartitionCheckpoint<E> {
         directory: &Path,
         is_here: impl Fn(TopicPartition) -> bool,
     ) {
+        lock(&self.entries).retain(|partition, _| is_here(*partition));
+        let path = directory.join(E::FILE);
+        let result = self.write(|version, payload| {
+            write_checkpoint_without_reserve(storage, &path, E::KIND, version, payload)
+        });
+        Self::report(directory, result);
+    }
+
+    /// Writes the file if it has changed, also on a full disk.
+    pub(super) fn save_with_reserve(&self, storage: &dyn Storage, directory: &Path) -> io::Result<()> {
+        let path = directory.join(E::FILE);
+        self.write(|version, payload| write_checkpoint(storage, &path, E::KIND, version, payload))
+    }
+
+    /// Logs a failed write, which the next save repeats.
+    pub(super) fn report(directory: &Path, result: io::Result<()>) {
+        // A full disk has its own warning.
+        if let Err(error) = result
+            && !is_full(&error)
+        {
+            tracing::warn!(directory = %directory.display(), %error, "cannot write {}: {}", E::FILE, E::CONSEQUENCE);
+        }
+    }
+
+    fn write(&self, replace_file: impl FnOnce(u16, &[u8]) -> io::Result<()>) -> io::Result<()> {
         let mut saved = lock(&self.saved);
-        let mut entries = lock(&self.entries);
-        entries.retain(|partition, _| is_here(*partition));
+        let entries = lock(&self.entries);
         let version = entries.values().map(E::version).max().unwrap_or(1);
         let mut payload =
             Vec::with_capacity(entries.len() * (KEY_BYTES + E::BYTES[usize::from(version) - 1]));
@@ -83,29 +118,26 @@ impl<E: CheckpointEntry> PartitionCheckpoint<E> {
             entry.encode(version, &mut payload);
         }
         drop(entries);
-        if payload == *saved {
-            return;
+        if saved.as_ref() != Some(&payload) {
+            // A failed replacement leaves either file.
+            *saved = None;
+            replace_file(version, &payload)?;
+            *saved = Some(payload);
         }
-        match write_checkpoint_without_reserve(storage, &directory.join(E::FILE), E::KIND, version, &payload)
-        {
-            Ok(()) => *saved = payload,
-            // A full disk has its own warning, and the next call retries.
-            Err(error) if is_full(&error) => {}
-            Err(error) => {
-                tracing::warn!(directory = %directory.display(), %error, "cannot write {}: {}", E::FILE, E::CONSEQUENCE);
-            }
-        }
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use vltava_commitlog::durability::DurableEnd;
     use vltava_commitlog::log::LastAppend;
     use vltava_model::{LeaderEpoch, Offset};
     use vltava_partition::StoredWatermark;
     use vltava_storage::MemoryStorage;
 
     use super::*;
+    use crate::directories::high_watermarks::StoredOffsets;
 
     fn assert_round_trip<E: CheckpointEntry + std::fmt::Debug>(entry: E) {
         let storage = MemoryStorage::new();
@@ -128,7 +160,11 @@ mod tests {
         let epoch = LeaderEpoch::new(3);
         assert_round_trip(LastAppend { end: offset, epoch, at_ms: -1 });
         for matched_in in [None, Some(LeaderEpoch::ZERO), Some(epoch)] {
-            assert_round_trip(StoredWatermark { offset, epoch, matched_in });
+            let watermark = Some(StoredWatermark { offset, epoch, matched_in });
+            for durable_end in [None, Some(DurableEnd { epoch, offset: Offset::new(7) })] {
+                assert_round_trip(StoredOffsets { watermark, durable_end });
+            }
         }
+        assert_round_trip(StoredOffsets { watermark: None, durable_end: Some(DurableEnd { epoch, offset }) });
     }
 }

@@ -74,6 +74,7 @@ impl Directories {
             removed: Mutex::default(),
             unknown: Mutex::default(),
             storing_evidence: Mutex::default(),
+            has_durable_ends: Arc::default(),
             failed,
             tails: TailBudget::new(input.tail_bytes),
             indexes: IndexCache::new(input.index_cache_bytes),
@@ -133,18 +134,28 @@ impl Directories {
             let path = path.clone();
             move |source| DirectoryError::Io { action, path, source }
         };
+        let watermarks = Arc::new(PartitionCheckpoint::read(&**storage, &path));
+        let partitions = handle.partitions().map_err(disk("list"))?;
         let mut recovered = match Journal::recover(&**storage, &handle.journal_path()) {
             Err(error @ RecoverError::Corrupt { .. }) => {
                 discard_journal(&handle, &error).map_err(disk("discard the journal in"))?;
+                // An operator who removes a marker gives up the records that only the journal had.
+                partitions.iter().for_each(|partition| watermarks.forget_durable_end(*partition));
                 Journal::recover(&**storage, &handle.journal_path())?
             }
             recovered => recovered?,
         };
         let frames = std::mem::take(&mut recovered.partitions);
-        let partitions = handle.partitions().map_err(disk("list"))?;
         let synced = Arc::new(SyncedOffsets::default());
-        let observer =
-            DirectoryObserver { directory: id, synced: synced.clone(), failed: self.failed.clone() };
+        let observer = DirectoryObserver {
+            directory: id,
+            path: path.clone(),
+            storage: storage.clone(),
+            synced: synced.clone(),
+            watermarks: watermarks.clone(),
+            has_durable_ends: self.has_durable_ends.clone(),
+            failed: self.failed.clone(),
+        };
         let options = JournalOptions {
             file_bytes: input.journal_file_bytes,
             first_bytes: JournalOptions::default().first_bytes.min(input.journal_file_bytes),
@@ -175,7 +186,7 @@ impl Directories {
                 }
             }),
             appends: PartitionCheckpoint::read(&**storage, &path),
-            watermarks: PartitionCheckpoint::read(&**storage, &path),
+            watermarks,
             evidence: RevertEvidence::read(&**storage, &path),
             fullness: Mutex::default(),
             path,

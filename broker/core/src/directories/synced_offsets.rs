@@ -2,14 +2,19 @@
 //! points.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
-use vltava_commitlog::durability::{JournalError, JournalObserver};
-use vltava_model::{DirectoryId, Offset, TopicPartition};
+use vltava_commitlog::durability::{DurableEnd, JournalError, JournalObserver};
+use vltava_model::{DirectoryId, LeaderEpoch, Offset, TopicPartition};
+use vltava_storage::Storage;
 use vltava_threads::lock;
 
 use super::Directories;
+use super::high_watermarks::StoredOffsets;
+use super::partition_checkpoint::PartitionCheckpoint;
 use super::recovery_points::CheckpointSource;
 
 /// The offsets up to which the journal has synced segments, until the logs' shards take them.
@@ -20,13 +25,26 @@ pub(super) struct SyncedOffsets {
 
 pub(super) struct DirectoryObserver {
     pub(super) directory: DirectoryId,
+    pub(super) path: PathBuf,
+    pub(super) storage: Arc<dyn Storage>,
     pub(super) synced: Arc<SyncedOffsets>,
+    pub(super) watermarks: Arc<PartitionCheckpoint<StoredOffsets>>,
+    pub(super) has_durable_ends: Arc<AtomicBool>,
     pub(super) failed: watch::Sender<BTreeSet<DirectoryId>>,
 }
 
 impl JournalObserver for DirectoryObserver {
-    fn synced(&self, partition: TopicPartition, end: Offset) {
+    fn synced(&self, partition: TopicPartition, end: Offset, append_epoch: Option<LeaderEpoch>) {
         lock(&self.synced.ends).insert(partition, end);
+        if let Some(epoch) = append_epoch.filter(|_| self.has_durable_ends.load(Ordering::Relaxed)) {
+            self.watermarks.raise_durable_end(partition, DurableEnd { epoch, offset: end });
+        }
+    }
+
+    /// A failure does not stop the checkpoint, because a full disk needs the journal to make room.
+    fn save_durable_ends(&self) {
+        let saved = self.watermarks.save_with_reserve(&*self.storage, &self.path);
+        PartitionCheckpoint::<StoredOffsets>::report(&self.path, saved);
     }
 
     fn failed(&self, error: &JournalError) {
@@ -55,6 +73,7 @@ impl Directories {
     pub fn forget_synced(&self, partition: TopicPartition) {
         for directory in self.all.values() {
             lock(&directory.synced.ends).remove(&partition);
+            directory.watermarks.forget_durable_end(partition);
         }
     }
 

@@ -1,5 +1,6 @@
 //! Directories with damaged replicas or journals, through crashes at every point.
 
+mod durable_ends;
 mod full_disk;
 mod resync;
 

@@ -41,6 +41,7 @@ pub async fn run(state: Arc<BrokerState>, mut proposals: mpsc::UnboundedReceiver
             }
         };
         if let Ok(results) = &results {
+            log_handovers(&before, batch.values().zip(results));
             let applied = batch.values().zip(results).filter(|(_, result)| result.error.is_none());
             log_removals(state.node_id, &before, applied.map(|(proposal, _)| proposal));
         }
@@ -68,10 +69,34 @@ impl Removals {
     }
 }
 
+/// One line stands for all partitions, because a power failure affects thousands at once.
+fn log_handovers<'a>(
+    before: &Image,
+    results: impl Iterator<Item = (&'a Proposal, &'a AlterPartitionResult)>,
+) {
+    let mut handovers = Removals::default();
+    for (proposal, _) in results.filter(|(_, result)| result.partition.is_some()) {
+        if let [(successor, _)] = proposal.isr[..]
+            && before.partition(proposal.partition).is_some_and(|known| !known.isr.contains(&successor))
+        {
+            handovers.add(proposal.partition, &[successor]);
+        }
+    }
+    if let Some(first) = handovers.first(before) {
+        tracing::info!(
+            successors = ?handovers.nodes,
+            partitions = handovers.partitions.len(),
+            first,
+            "handing over to replicas whose logs extend this broker's: this is normal after several brokers have failed"
+        );
+    }
+}
+
 /// Only the leader knows why an ISR shrinks. One line stands for all partitions: a stalled disk or link
 /// affects thousands at once.
 fn log_removals<'a>(local: NodeId, before: &Image, applied: impl Iterator<Item = &'a Proposal>) {
-    let (mut followers, mut leader) = (Removals::default(), Removals::default());
+    let mut followers = Removals::default();
+    let mut leader = Removals::default();
     for proposal in applied {
         let Some(partition) = before.partition(proposal.partition) else { continue };
         let is_removed = |node: &NodeId| proposal.isr.iter().all(|(member, _)| member != node);

@@ -190,6 +190,7 @@ impl Reconciler {
 
     /// Returns the partitions that it has assigned to the shards.
     async fn reconcile(&mut self, delta: &Delta) -> Result<Vec<TopicPartition>, ReconcileError> {
+        self.state.directories.set_level(self.image.level());
         let changes = delta.local_changes(self.state.node_id);
         self.remove(&changes).await?;
         let assigns = self.assigns(delta, &changes);
@@ -352,6 +353,7 @@ impl Reconciler {
             standbys,
             config,
             cluster,
+            level: self.image.level(),
             tier,
             cuts,
             shared,

@@ -16,6 +16,7 @@ use tonic::Status;
 use vltava_commitlog::log::SourceSegment;
 use vltava_metadata::Image;
 use vltava_model::batch::{Batch, BatchError};
+use vltava_model::epochs::LeaderEpochs;
 use vltava_model::locking::MutexExt;
 use vltava_model::{
     Backoff, BrokerEpoch, DirectoryId, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition,
@@ -23,8 +24,8 @@ use vltava_model::{
 use vltava_proto::status;
 use vltava_proto::v1::replica_client::ReplicaClient;
 use vltava_proto::v1::{
-    Follow, FollowReply, FollowerMessage, LeaderMessage, Progress, ReplicaData, ReplicaHello, Suspension,
-    follow_reply,
+    Follow, FollowReply, FollowerEpoch, FollowerMessage, LeaderMessage, Progress, ReplicaData, ReplicaHello,
+    Suspension, follow_reply,
 };
 use vltava_transport::{Dialer, WithResponses};
 
@@ -60,6 +61,7 @@ pub struct FollowSpec {
     pub durable_end: Offset,
     /// The leader epoch of the last local record.
     pub last_epoch: Option<LeaderEpoch>,
+    pub recent_epochs: LeaderEpochs,
     pub directory: DirectoryId,
 }
 
@@ -402,12 +404,15 @@ fn collect(stream: &Stream, slots: &mut Slots) -> FollowerMessage {
 }
 
 fn follow(slot: u32, spec: &FollowSpec) -> Follow {
+    let recent_epochs = (spec.recent_epochs.entries().iter())
+        .map(|(epoch, start)| FollowerEpoch { epoch: epoch.get(), start_offset: start.get() });
     Follow {
         slot,
         topic_id: spec.partition.topic.to_wire(),
         partition: spec.partition.partition.get(),
         leader_epoch: spec.epoch.get(),
         log_end_offset: spec.log_end.get(),
+        recent_epochs: recent_epochs.collect(),
         last_fetched_epoch: spec.last_epoch.map(LeaderEpoch::get),
         synced_end_offset: spec.durable_end.get(),
         log_start_offset: spec.log_start.get(),
@@ -541,19 +546,31 @@ async fn handle_reply(burst: &mut CommandBurst, slots: &mut Slots, reply: Follow
         Some(follow_reply::Outcome::StartAt(offset)) => {
             LeaderResponse::StartAt(LeaderStart { offset: Offset::new(offset), producers: reply.producers })
         }
+        Some(follow_reply::Outcome::HandingOver(log_start)) => {
+            send_to_shard(
+                burst,
+                &followed,
+                LeaderResponse::HandingOver { log_start: Offset::new(log_start) },
+            )
+            .await;
+            return subscribe_later(slots, followed);
+        }
         Some(follow_reply::Outcome::Error(detail)) => {
-            slots.remove(followed.partition);
             let code = status::code_of(&detail);
             tracing::debug!(partition = %followed.partition, %code, "subscription refused");
-            tokio::spawn(async move {
-                tokio::time::sleep(REFUSED_BACKOFF).await;
-                let lost = Command::StreamLost { partition: followed.partition, epoch: followed.epoch };
-                followed.shard.send_waiting(lost).await;
-            });
-            return;
+            return subscribe_later(slots, followed);
         }
         None => return,
     };
     slots.remove(followed.partition);
     send_to_shard(burst, &followed, response).await;
+}
+
+fn subscribe_later(slots: &mut Slots, followed: FollowedPartition) {
+    slots.remove(followed.partition);
+    tokio::spawn(async move {
+        tokio::time::sleep(REFUSED_BACKOFF).await;
+        let lost = Command::StreamLost { partition: followed.partition, epoch: followed.epoch };
+        followed.shard.send_waiting(lost).await;
+    });
 }

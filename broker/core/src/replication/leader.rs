@@ -23,10 +23,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
+use vltava_model::epochs::LeaderEpochs;
 use vltava_model::{
     BrokerEpoch, DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition,
 };
-use vltava_partition::{FollowerProgress, FollowerSuspended, ReplicaIdentity, StreamNumber};
+use vltava_partition::{
+    FollowerProgress, FollowerSuspended, RECENT_EPOCHS_MAX, ReplicaIdentity, StreamNumber,
+};
 use vltava_proto::status;
 use vltava_proto::v1::{
     Diverging, Follow, FollowReply, FollowerMessage, LeaderMessage, LogStart, Progress, ReplicaHello,
@@ -278,6 +281,13 @@ impl StreamReader {
             .state
             .partition(partition)
             .ok_or_else(|| refused(ErrorCode::UnknownTopicOrPartition, "no such partition here (yet)"))?;
+        if follow.recent_epochs.len() > RECENT_EPOCHS_MAX {
+            return Err(refused(ErrorCode::InvalidRequest, "too many leader epochs are named"));
+        }
+        let recent_epochs = (follow.recent_epochs.iter())
+            .map(|recent| (LeaderEpoch::new(recent.epoch), Offset::new(recent.start_offset)));
+        let recent_epochs = LeaderEpochs::from_entries(recent_epochs.collect())
+            .map_err(|error| refused(ErrorCode::InvalidRequest, &error.to_string()))?;
         let epoch = LeaderEpoch::new(follow.leader_epoch);
         let Peer { node, broker_epoch, stream } = self.follower;
         let follower = ReplicaIdentity { node, broker_epoch, directory };
@@ -291,6 +301,7 @@ impl StreamReader {
             log_end: Offset::new(follow.log_end_offset),
             durable_end: Offset::new(follow.synced_end_offset),
             last_epoch: follow.last_fetched_epoch.map(LeaderEpoch::new),
+            recent_epochs,
             slot: follow.slot,
             wake: self.wake.clone(),
             reply,
@@ -328,6 +339,9 @@ impl StreamReader {
                 producers,
                 ..reply_with(follow_reply::Outcome::StartAt(offset.get()))
             })),
+            Ok(SubscribeOutcome::HandingOver { log_start }) => {
+                Err(Box::new(reply_with(follow_reply::Outcome::HandingOver(log_start.get()))))
+            }
             Ok(SubscribeOutcome::Refused(code)) => Err(refused(code, "the leader refused the subscription")),
             Err(_) => Err(refused(ErrorCode::NotLeaderOrFollower, "the partition is closing")),
         }

@@ -18,6 +18,7 @@ use super::target::explain;
 use super::{offsets, remote};
 use crate::shard::handle::PartitionHandle;
 pub use crate::shard::shared::{Isolation, ReadRole};
+use crate::shard::shared::{PartitionShared, ReplicaRole};
 use crate::state::BrokerState;
 
 /// A read from several partitions lets the worker's other connections run after so many bytes.
@@ -253,17 +254,24 @@ async fn read_remote(state: &BrokerState, position: &Position, committed: Offset
 
 /// Confirms that this broker still leads the partition, before it rejects an offset that a client has read:
 /// another leader may have more records. Clients treat the rejection as data loss, and reset to the earliest
-/// or latest offset. Fails if leadership has moved or can't be confirmed.
+/// or latest offset. Fails if leadership has moved or can't be confirmed, or may yet move to a longer log.
 pub async fn confirm_leadership(state: &Arc<BrokerState>, position: &Position) -> Result<(), Refusal> {
     let partition = position.handle.partition();
     let is_current = state.read_index.catch_up_once().await;
     position.handle.shared().check_leader(position.epoch).map_err(|code| explain(state, partition, code))?;
-    if is_current {
+    if is_current && !may_lack_records(state, position.handle.shared()) {
         return Ok(());
     }
     let message =
         format!("node {} cannot currently confirm that it still leads this partition", state.node_id);
     Err(Refusal::new(ErrorCode::NotLeaderOrFollower, message))
+}
+
+/// Whether this leader has appended nothing, and eligible replicas have yet to compare their logs with its own. It would not
+/// know if its disk had lost its newest records.
+fn may_lack_records(state: &BrokerState, shared: &PartitionShared) -> bool {
+    matches!(*shared.role(), ReplicaRole::Leading { epoch_start, .. } if epoch_start == shared.log_end())
+        && state.image().partition(shared.partition()).is_some_and(|known| !known.elr.is_empty())
 }
 
 async fn read_isolated(

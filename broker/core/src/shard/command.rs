@@ -11,9 +11,10 @@ use vltava_commitlog::log::{
 use vltava_metadata::{LogCut, PartitionImage};
 use vltava_model::batch::{Batch, EndMarker};
 use vltava_model::configs::{ClusterConfig, TopicConfig};
+use vltava_model::epochs::LeaderEpochs;
 use vltava_model::racks::BrokerRacks;
 use vltava_model::tier::TierProgress;
-use vltava_model::{BrokerEpoch, DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition};
+use vltava_model::{BrokerEpoch, DirectoryId, ErrorCode, LeaderEpoch, Level, NodeId, Offset, TopicPartition};
 /// When an append is acknowledged.
 pub use vltava_partition::Acks;
 use vltava_partition::{
@@ -118,6 +119,7 @@ pub struct Subscribe {
     pub log_end: Offset,
     pub durable_end: Offset,
     pub last_epoch: Option<LeaderEpoch>,
+    pub recent_epochs: LeaderEpochs,
     /// The partition's number on its stream.
     pub slot: u32,
     /// Notified when there is something to send.
@@ -145,6 +147,10 @@ pub enum SubscribeOutcome {
     },
     /// The follower's log ends below the leader's log start.
     StartAt(LeaderStart),
+    /// The follower's log extends the leader's.
+    HandingOver {
+        log_start: Offset,
+    },
     Refused(ErrorCode),
 }
 
@@ -161,6 +167,8 @@ pub enum LeaderResponse {
     },
     /// The local log ends below the leader's log start.
     StartAt(LeaderStart),
+    /// The local log extends the leader's.
+    HandingOver { log_start: Offset },
     /// The state of the producers at the start of the empty local log. A crash may have interrupted its reset.
     Producers(Bytes),
 }
@@ -188,6 +196,8 @@ pub struct Assign {
     pub standbys: Vec<NodeId>,
     pub config: Arc<TopicConfig>,
     pub cluster: ClusterConfig,
+    /// The cluster's feature level.
+    pub level: Level,
     /// The recorded manifest, if the cluster has recorded a remote store.
     pub tier: Option<TierProgress>,
     /// The truncations that the log may have missed.

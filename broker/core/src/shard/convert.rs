@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use vltava_commitlog::log::{Log, LogConfig, SegmentAge};
 use vltava_metadata::PartitionImage;
-use vltava_model::Offset;
 use vltava_model::batch::Batch;
 use vltava_model::configs::{ClusterConfig, Tiering, TopicConfig};
+use vltava_model::{Level, Offset};
 use vltava_partition::{
     Assignment, Durability, LeaderRecovery, LocalLog, PartitionSettings, PartitionState, UncleanElection,
 };
@@ -31,7 +31,7 @@ pub(super) fn local_log(log: &Log, high_watermark: Offset) -> LocalLog {
 }
 
 /// The log's part of a topic's config.
-pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
+pub(super) fn log_config(assign: &Assign) -> LogConfig {
     // Exhaustive, so that a new config does not compile until it is handled.
     let &TopicConfig {
         retention_ms,
@@ -82,7 +82,7 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         ref restore_source,
         mirror,
         tiering,
-    } = config;
+    } = &*assign.config;
     // The limits of the whole log apply in `tiering/`.
     let (retention_ms, retention_bytes) = match tiering {
         Tiering::Copying(copy) => (copy.local_retention_ms, copy.local_retention_bytes),
@@ -107,6 +107,7 @@ pub(super) fn log_config(config: &TopicConfig) -> LogConfig {
         retention_ms: retention_ms.filter(|_| cleanup.delete).map(Duration::from_millis),
         segment_age,
         retention_bytes: retention_bytes.filter(|_| cleanup.delete),
+        is_state_marked: assign.level >= Level::RECOVERY_EVIDENCE,
         ..LogConfig::default()
     }
 }
@@ -141,6 +142,7 @@ pub(super) fn settings(assign: &Assign) -> PartitionSettings {
     let stall_max = Duration::from_millis(replica_stall_time_max_ms);
     PartitionSettings {
         unclean_election,
+        is_handover_enabled: assign.level >= Level::LEADER_HANDOVER,
         min_insync_racks: assign.config.min_insync_racks,
         racks: assign.racks.clone(),
         standbys: assign.standbys.clone(),

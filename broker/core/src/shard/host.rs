@@ -280,7 +280,7 @@ impl Host {
     /// Applies the topic's config for the current role. Followers get no tail cache: their readers use
     /// the page cache, and memory that is freed soon is reused without the kernel zeroing new pages.
     fn configure_log(&mut self, turn: &Turn<'_>) {
-        let mut config = log_config(&self.assign.config);
+        let mut config = log_config(&self.assign);
         if !self.is_leader() {
             config.tail_bytes_max = 0;
         }
@@ -460,6 +460,7 @@ impl Host {
             log_end: request.log_end,
             durable_end: request.durable_end,
             last_epoch: request.last_epoch,
+            recent_epochs: request.recent_epochs.clone(),
             first_batch: self.first_batch(request.log_end),
         });
         self.pending_requests.insert(token, PendingRequest::Subscribe(Box::new(request)));
@@ -545,6 +546,10 @@ impl Host {
                 payload.producers = producers;
                 Event::LeaderStartAt { leader_epoch, log_start: offset }
             }
+            LeaderResponse::HandingOver { log_start } => Event::LeaderHandingOver {
+                leader_epoch,
+                log_start: self.accepted_start(leader_epoch, log_start),
+            },
             LeaderResponse::Producers(producers) => {
                 return self.restore_producers(turn, leader_epoch, producers);
             }

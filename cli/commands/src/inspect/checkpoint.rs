@@ -60,8 +60,12 @@ pub fn run(args: &CheckpointArgs, format: Format) -> CliResult {
 
 /// The size of a payload reveals its version, except in a list of high watermarks.
 fn explain_version(kind: [u8; 4], version: u16, payload: &[u8]) -> Vec<String> {
-    let watermarks = (&kind == b"hwmk" && version == 2).then(|| high_watermarks(payload, 36));
-    watermarks.flatten().unwrap_or_else(|| explain(kind, payload))
+    let watermarks = match (&kind, version) {
+        (b"hwmk", 2) => high_watermarks(payload, 36),
+        (b"hwmk", 3) => high_watermarks(payload, 48),
+        _ => None,
+    };
+    watermarks.unwrap_or_else(|| explain(kind, payload))
 }
 
 fn metadata_position(payload: &[u8]) -> Option<Vec<String>> {
@@ -165,7 +169,14 @@ fn high_watermarks(payload: &[u8], entry_bytes: usize) -> Option<Vec<String>> {
         let matched_in = fields.u32().filter(|epoch| *epoch != u32::MAX);
         let matched =
             matched_in.map(|epoch| format!(", and matched the leader of epoch {epoch}")).unwrap_or_default();
-        Some(format!("{topic}-{partition} has high watermark {offset}, in leader epoch {epoch}{matched}"))
+        let watermark = match epoch {
+            u32::MAX => "no high watermark".to_owned(),
+            _ => format!("high watermark {offset}, in leader epoch {epoch}{matched}"),
+        };
+        let durable = fields.u64().zip(fields.u32()).filter(|(_, epoch)| *epoch != u32::MAX);
+        let durable =
+            durable.map(|(end, epoch)| format!("; it was durable below offset {end} in epoch {epoch}"));
+        Some(format!("{topic}-{partition} has {watermark}{}", durable.unwrap_or_default()))
     });
     entries.collect()
 }

@@ -166,3 +166,35 @@ fn a_recovering_leader_reports_its_recovery() {
     cluster.set_isr(3, topic, &[3]);
     assert_eq!(cluster.partition(topic, 0).leader_recovery, LeaderRecovery::Recovered);
 }
+
+/// Broker 1 leads alone, and broker 3 is alive.
+fn with_lone_leader(min_insync: &str) -> (Cluster, TopicId) {
+    let mut cluster = Cluster::of(&[1, 2, 3]);
+    let topic = cluster.topic("t", &[&[1, 2, 3]], &[("min.insync.replicas", min_insync)]);
+    cluster.set_isr(1, topic, &[1, 2]);
+    cluster.set_isr(1, topic, &[1]);
+    cluster.now = Duration::from_secs(10);
+    cluster.liveness.connected(NodeId::new(3), incarnation_of(3, 1), cluster.now);
+    (cluster, topic)
+}
+
+#[test]
+fn a_leader_that_hands_over_stays_eligible() {
+    for (min_insync, isr, elr) in [("2", vec![3], vec![1, 2]), ("1", vec![1, 3], vec![])] {
+        let (mut cluster, topic) = with_lone_leader(min_insync);
+        let request = cluster.alter(1, topic, &[3]);
+        let response = cluster.commit(alter_partitions::decide(&cluster.view(), &request).unwrap());
+        assert_eq!(error_of(&response.partitions[0].error), "NEW_LEADER_ELECTED");
+        assert_eq!(cluster.summary(topic), (Some(3), isr, elr, 1));
+        assert_eq!(cluster.partition(topic, 0).unclean_epoch, None);
+    }
+}
+
+#[test]
+fn a_late_handover_or_one_to_a_silent_broker_is_refused() {
+    let (mut cluster, topic) = with_lone_leader("2");
+    assert_eq!(error(&cluster, &cluster.alter(1, topic, &[2]), |_| {}), "INELIGIBLE_REPLICA");
+    let request = cluster.alter(1, topic, &[3]);
+    cluster.set_isr(1, topic, &[1, 2]);
+    assert_eq!(error(&cluster, &request, |_| {}), "INVALID_UPDATE_VERSION");
+}

@@ -575,7 +575,8 @@ impl Simulation {
             assert!(!registered_since, "a request from before a registration changed {of}: {request:?}");
             let steps_down = !isr.contains(&leader);
             let is_legal = isr.iter().all(|node| image.isr.contains(node)) && !isr.is_empty();
-            assert!(!steps_down || is_legal, "{of}: stepped down by {request:?}");
+            let is_handover = isr.len() == 1 && image.leader_recovery == LeaderRecovery::Recovered;
+            assert!(!steps_down || is_legal || is_handover, "{of}: stepped down by {request:?}");
         }
         self.history.in_sync.clone_from(&isr);
         let is_committed = self.commit(decision.records);

@@ -52,6 +52,8 @@ branches! {
     ReplicaCorrupted,
     LogDirectoryFailed,
     ElectionFromElr,
+    LeaderHandover,
+    OnlyCopyCorrupted,
     RaftSnapshotInstalled,
     MarkersResumedAfterFailover,
     ReplicaInLaterLogDirectory,

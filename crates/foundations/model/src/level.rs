@@ -149,8 +149,10 @@ impl Level {
     /// `unsafe.leader.acks.enable`, which earlier releases do not know.
     #[doc(hidden)]
     pub const LEADER_ACKS_CONFIG: Self = Self(7);
-    /// The evidence that a log had a `log-state`, and that a replica had fsynced its high watermark. Earlier releases
-    /// do not maintain it.
+    /// A leader hands over to a follower whose log extends its own, which earlier releases would refuse.
+    #[doc(hidden)]
+    pub const LEADER_HANDOVER: Self = Self(7);
+    /// The evidence that a log had a `log-state`, and how far it was durable. Earlier releases do not maintain it.
     #[doc(hidden)]
     pub const RECOVERY_EVIDENCE: Self = Self(7);
     /// Topics that gain replicas as brokers join: earlier releases would drop that mark.

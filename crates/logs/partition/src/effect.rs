@@ -1,5 +1,6 @@
 //! The effects of a step, which the caller carries out in order.
 
+use vltava_model::epochs::LeaderEpochs;
 use vltava_model::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionEpoch};
 
 use crate::event::{ProposalId, RequestToken};
@@ -31,6 +32,9 @@ pub enum SubscribeReply {
     },
     /// The logs share nothing: the follower deletes its log and restarts at this offset.
     StartAt(Offset),
+    /// The follower's log extends the leader's, so it may be elected. It keeps its records, applies this log start, and
+    /// retries after a backoff.
+    HandingOver { log_start: Offset },
     /// The follower retries after a backoff.
     Refused(ErrorCode),
 }
@@ -160,6 +164,8 @@ pub enum Effect {
         durable_end: Offset,
         /// The latest leader epoch in this log.
         last_epoch: Option<LeaderEpoch>,
+        /// See [`crate::FollowerSubscribe::recent_epochs`].
+        recent_epochs: LeaderEpochs,
     },
     /// Stop following.
     Unsubscribe { leader: NodeId },

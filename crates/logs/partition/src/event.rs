@@ -126,6 +126,8 @@ pub struct PartitionSettings {
     pub durability: Durability,
     /// Whether a truncation below the high watermark is tolerated.
     pub unclean_election: UncleanElection,
+    /// Whether the controller and the followers understand a handover to a follower with a longer log.
+    pub is_handover_enabled: bool,
     /// How many produce requests may wait for replication; more are refused with THROTTLING_QUOTA_EXCEEDED.
     pub max_waiting_acks: usize,
     /// After this time an ISR proposal without a response is retried. The caller guarantees that no
@@ -145,6 +147,7 @@ impl PartitionSettings {
             stall_time_max: lag_time_max,
             durability,
             unclean_election: UncleanElection::Forbidden,
+            is_handover_enabled: true,
             max_waiting_acks: 10_000,
             proposal_timeout: Duration::from_secs(10),
         }
@@ -156,7 +159,7 @@ impl PartitionSettings {
 pub enum Acks {
     /// Immediately (`acks=0`).
     None,
-    /// When the leader has it, on stable storage if the partition is [`Durability::Synced`] (`acks=1`).
+    /// When the leader has it, on stable storage if the partition is [`Durability::Synced`]. The next leader may lack it.
     Leader,
     /// When it is committed (`acks=all`).
     All,
@@ -227,7 +230,7 @@ pub struct AwaitCommitted {
 
 /// A follower's request for batches; repeated on each new stream. The offsets are those of the follower's
 /// log.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FollowerSubscribe {
     pub token: RequestToken,
     pub follower: ReplicaIdentity,
@@ -241,6 +244,9 @@ pub struct FollowerSubscribe {
     pub durable_end: Offset,
     /// The latest leader epoch in the follower's log.
     pub last_epoch: Option<LeaderEpoch>,
+    /// The follower's newest epochs, by which the leader recognises a log that extends its own. Empty if the follower
+    /// must not take over.
+    pub recent_epochs: LeaderEpochs,
     /// The base offset of the first batch in the leader's log: its log start, or lower if records were
     /// deleted up to the middle of that batch. No other log can begin inside it.
     pub first_batch: Offset,
@@ -342,6 +348,12 @@ pub enum Event {
         /// The leader epoch of the subscription.
         leader_epoch: LeaderEpoch,
         /// The offset at which to restart the log.
+        log_start: Offset,
+    },
+    /// The leader rejected the subscription because it hands over to this replica. [`Event::StreamLost`] follows.
+    LeaderHandingOver {
+        /// The leader epoch of the subscription.
+        leader_epoch: LeaderEpoch,
         log_start: Offset,
     },
     /// The stream to the leader or the subscription on it ended, or the backoff after a rejection is over.

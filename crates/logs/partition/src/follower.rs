@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use vltava_model::epochs::LeaderEpochs;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Backoff, ErrorCode, LeaderEpoch, NodeId, Offset};
 
@@ -13,6 +14,7 @@ use crate::Time;
 use crate::context::Context;
 use crate::effect::{Alarm, DivergenceAction, Effect};
 use crate::event::{AppendStatus, Durability, LeaderData, LeaderRecovery, UncleanElection};
+use crate::handover::RECENT_EPOCHS_MAX;
 
 /// A subscription without a response is retried after this time.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -133,6 +135,8 @@ impl Follower {
             true => Some(self.epoch),
             false => ctx.log.epochs().latest(),
         };
+        // An operator who releases a replica has chosen the leader's log.
+        let recent_epochs = if self.is_released { LeaderEpochs::new() } else { newest(ctx.log.epochs()) };
         ctx.emit(Effect::Subscribe {
             leader: self.leader,
             leader_epoch: self.epoch,
@@ -140,6 +144,7 @@ impl Follower {
             log_end: offsets.log_end,
             durable_end: offsets.durable_end,
             last_epoch,
+            recent_epochs,
         });
     }
 
@@ -306,6 +311,18 @@ impl Follower {
         }
     }
 
+    /// The leader has found its log to be a prefix of this one, so its log start applies here too.
+    pub(crate) fn on_handing_over(
+        &mut self,
+        ctx: &mut Context,
+        subscribed_epoch: LeaderEpoch,
+        log_start: Offset,
+    ) {
+        if self.is_awaiting_comparison(subscribed_epoch) {
+            apply_watermarks(ctx, log_start, log_start);
+        }
+    }
+
     /// It says nothing about the log as it is now. But it may answer the newest subscription, while what made this replica
     /// follow was still queued from an earlier one: then nothing more would ever come.
     fn on_late_refusal(&mut self, ctx: &mut Context, subscribed_epoch: LeaderEpoch) {
@@ -371,6 +388,12 @@ impl Follower {
         ctx.emit(Effect::Alarm(alarm));
         self.suspend(ctx, SuspendReason::Halted, SUSPEND_BACKOFF);
     }
+}
+
+fn newest(epochs: &LeaderEpochs) -> LeaderEpochs {
+    let entries = epochs.entries();
+    let newest = &entries[entries.len().saturating_sub(RECENT_EPOCHS_MAX)..];
+    LeaderEpochs::from_entries(newest.to_vec()).expect("a part of a log's epochs is in order")
 }
 
 /// Whether the epochs and offsets of a message are consistent.

@@ -118,6 +118,16 @@ impl Isr {
         is_joining || self.committed.contains(&node)
     }
 
+    /// Whether the pending change keeps none of the members.
+    pub(crate) fn is_replacing_all(&self) -> bool {
+        match &self.state {
+            IsrState::Expanding(change) => {
+                change.members.iter().all(|(node, _)| !self.committed.contains(node))
+            }
+            IsrState::Stable | IsrState::Shrinking(_) => false,
+        }
+    }
+
     /// Applies committed metadata. A newer partition epoch ends any change based on an older one, whatever
     /// its outcome.
     pub(crate) fn commit(&mut self, state: &PartitionState, now: Time) {

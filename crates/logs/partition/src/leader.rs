@@ -16,6 +16,7 @@ use crate::event::{
     Acks, AwaitCommitted, Durability, FollowerProgress, FollowerSubscribe, FollowerSuspended, IsrOutcome,
     PartitionSettings, Produce, ProposalId, RequestToken,
 };
+use crate::handover::Successors;
 use crate::isr::Isr;
 use crate::offsets::Offsets;
 use crate::remote::{Progress, RemoteReplica};
@@ -30,6 +31,9 @@ pub(crate) struct Leader {
     epoch_start: Offset,
     pub(crate) isr: Isr,
     pub(crate) remotes: BTreeMap<NodeId, RemoteReplica>,
+    /// Whether it has been the only member of the ISR in this epoch.
+    pub(crate) has_led_alone: bool,
+    pub(crate) successors: Successors,
     /// Detects a stall of this broker's own disk.
     pub(crate) stall: StallDetector,
     /// When `review` last ran: timers up to then have been handled, or wait for another event.
@@ -58,6 +62,8 @@ impl Leader {
             epoch_start: start,
             isr,
             remotes: BTreeMap::new(),
+            has_led_alone: false,
+            successors: Successors::default(),
             stall: StallDetector::new(ctx.now),
             reviewed_at: ctx.now,
             uncommitted: AckQueue::default(),
@@ -112,6 +118,7 @@ impl Leader {
     pub(crate) fn refresh(&mut self, ctx: &mut Context) {
         let state = &ctx.assignment.state;
         self.isr.commit(state, ctx.now);
+        self.has_led_alone |= state.isr.len() == 1;
         let others: Vec<NodeId> =
             state.replicas.iter().copied().filter(|node| *node != ctx.local.node).collect();
         let removed: Vec<NodeId> =
@@ -172,6 +179,9 @@ impl Leader {
             vltava_model::mark_branch!(RefusalBelowMinIsr);
             return Err(ErrorCode::NotEnoughReplicas);
         }
+        if self.is_handing_over(ctx) {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
         self.check_capacity(ctx, produce.acks)
     }
 
@@ -222,7 +232,7 @@ impl Leader {
     pub(crate) fn on_subscribe(&mut self, ctx: &mut Context, request: &FollowerSubscribe) {
         let reply = match self.admit_follower(ctx, request) {
             Err(code) => SubscribeReply::Refused(code),
-            Ok(()) => compare_logs(ctx, request),
+            Ok(()) => self.hand_over(ctx, request).unwrap_or_else(|| compare_logs(ctx, request)),
         };
         let is_accepted = matches!(reply, SubscribeReply::Accepted { .. })
             || (seeded(SeededBug::CountsDivergingFollowers)

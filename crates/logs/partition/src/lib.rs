@@ -9,6 +9,7 @@
 //! | `view` | queries |
 //! | `leader` | batches, followers, the high watermark, acknowledgements |
 //! | `divergence` | the offset at which a follower's log diverges from the leader's |
+//! | `handover` | a leader yields to a follower whose log extends its own |
 //! | `remote` | a follower as its leader sees it |
 //! | `stall_detector` | detection of stalled replicas |
 //! | `membership` | which replicas should be in the ISR |
@@ -41,6 +42,7 @@ mod divergence;
 mod effect;
 mod event;
 mod follower;
+mod handover;
 mod isr;
 mod leader;
 mod machine;
@@ -60,6 +62,7 @@ pub use event::{
     FollowerSuspended, IsrOutcome, LeaderData, LeaderRecovery, LocalLog, PartitionSettings, PartitionState,
     Produce, ProposalId, ReplicaIdentity, RequestToken, StreamNumber, UncleanElection,
 };
+pub use handover::RECENT_EPOCHS_MAX;
 pub use machine::Partition;
 pub use offsets::{LogPosition, Offsets, StoredWatermark};
 pub use tombstones::{CompactedReplica, TombstoneSurvey};

@@ -200,6 +200,9 @@ impl Partition {
                 Event::LeaderStartAt { leader_epoch, log_start } => {
                     follower.on_start_at(ctx, leader_epoch, log_start);
                 }
+                Event::LeaderHandingOver { leader_epoch, log_start } => {
+                    follower.on_handing_over(ctx, leader_epoch, log_start);
+                }
                 Event::Released => follower.on_released(ctx),
                 Event::StreamLost { leader_epoch } => follower.on_stream_lost(ctx, leader_epoch),
                 _ => {}
@@ -352,7 +355,11 @@ impl Partition {
             effects.push(Effect::Ack { token, result: Err(NOT_LEADER) });
             return;
         }
-        self.with_role(now, effects, |ctx, _| {
+        self.with_role(now, effects, |ctx, role| {
+            if matches!(role, Role::Leader(leader) if leader.is_handing_over(ctx)) {
+                ctx.refuse(token, NOT_LEADER);
+                return;
+            }
             let offsets = *ctx.log.offsets();
             let to = before.unwrap_or(offsets.high_watermark);
             let deletable = match seeded(SeededBug::DeletesUncommitted) {

@@ -62,10 +62,14 @@ impl Leader {
             return;
         }
         if let Some(members) = self.target_isr(ctx) {
-            let proposal = ctx.next_proposal();
-            self.isr.begin(members.clone(), proposal, ctx.now);
-            self.propose(ctx, proposal, members);
+            self.begin_isr_change(ctx, members);
         }
+    }
+
+    pub(crate) fn begin_isr_change(&mut self, ctx: &mut Context, members: Members) {
+        let proposal = ctx.next_proposal();
+        self.isr.begin(members.clone(), proposal, ctx.now);
+        self.propose(ctx, proposal, members);
     }
 
     fn propose(&self, ctx: &mut Context, proposal: ProposalId, isr: Members) {

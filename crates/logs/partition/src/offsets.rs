@@ -171,6 +171,10 @@ impl LogState {
         self.matched_in = Some(epoch);
     }
 
+    pub(crate) fn matched_in(&self) -> Option<LeaderEpoch> {
+        self.matched_in
+    }
+
     pub(crate) fn has_matched_since(&self, epoch: LeaderEpoch) -> bool {
         self.matched_in.is_some_and(|matched| matched >= epoch)
     }

@@ -20,7 +20,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    fn replicated(&self, durability: Durability) -> Offset {
+    pub(crate) fn replicated(&self, durability: Durability) -> Offset {
         match durability {
             Durability::Synced if !seeded(SeededBug::AcksBeforeSync) => self.durable_end,
             Durability::Synced | Durability::Relaxed => self.log_end,

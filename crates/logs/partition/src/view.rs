@@ -62,6 +62,11 @@ impl Partition {
         self.log.watermark_to_checkpoint()
     }
 
+    /// See [`StoredWatermark::matched_in`].
+    pub fn matched_in(&self) -> Option<LeaderEpoch> {
+        self.log.matched_in()
+    }
+
     /// The log end after all effects so far. Take it when they are submitted to the disk, and pass it back in
     /// [`crate::Event::Durable`] once they are on stable storage.
     pub fn log_position(&self) -> LogPosition {

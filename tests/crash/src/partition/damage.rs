@@ -3,8 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use vltava_commitlog::durability::{Journal, RecoverError};
-use vltava_storage::{MemoryStorage, Storage};
+use vltava_storage::MemoryStorage;
 
 use super::process::{Assignment, AuditError, DIR, Process, Setup, audit, catch_panic, empty_disk};
 use super::workload::{Ending, Workload};
@@ -23,6 +22,7 @@ const FILE_SUFFIXES: &[&str] = &[
     "log-state",
     "leader-epoch-checkpoint",
     "recovery-point-offset-checkpoint",
+    "high-watermark-checkpoint",
     "vltava.meta",
 ];
 
@@ -57,33 +57,6 @@ impl Template {
 
     fn copy(&self) -> MemoryStorage {
         corrupt::copy(&self.workload.storage)
-    }
-
-    /// Whether a `log-state` file was removed. That is undetectable: a log whose start never moved has none,
-    /// and nothing else records that it had one.
-    fn lacks_log_state(&self, damaged: &MemoryStorage) -> bool {
-        let mut states = self.files.iter().filter(|path| path.ends_with("log-state"));
-        states.any(|path| !damaged.exists(path).expect("in-memory lookups succeed"))
-    }
-
-    /// Whether the journal ends earlier than before. Damage from a group to the end of the journal looks
-    /// exactly like a crash that tore the last, unacknowledged write, so no log directory could detect it.
-    /// Damage before a readable group is not such a case.
-    fn shortens_journal(&self, damaged: &MemoryStorage) -> bool {
-        let dir = Path::new(DIR).join("journal");
-        let frames = |storage: &MemoryStorage| -> Result<Vec<_>, RecoverError> {
-            let stored = Journal::recover(storage, &dir)?.partitions;
-            stored.into_iter().map(|(partition, frames)| Ok((partition, frames.load()?))).collect()
-        };
-        match (frames(&self.workload.storage), frames(damaged)) {
-            (Ok(whole), Ok(found)) => whole != found,
-            (Ok(_) | Err(_), _) => false,
-        }
-    }
-
-    fn non_journal_files(&self) -> Vec<PathBuf> {
-        let is_beside = |path: &&PathBuf| path.extension().is_none_or(|kind| kind != "journal");
-        self.files.iter().filter(is_beside).cloned().collect()
     }
 
     /// Starts a broker on the damaged disk and classifies the result.
@@ -155,9 +128,6 @@ pub fn every_bit(seed: u64, stride: usize, only: Option<u64>) -> Counts {
                 let damaged = template.copy();
                 damaged.flip_bit(path, bit / 8, (bit % 8) as u8);
                 let outcome = template.judge(&damaged, bit);
-                if matches!(outcome, Outcome::Lost(_)) && template.shortens_journal(&damaged) {
-                    continue;
-                }
                 counts.add(outcome, only.is_some(), || {
                     format!("run {number}, {ending:?}, {} bit {bit}", path.display())
                 });
@@ -200,6 +170,7 @@ pub fn damage(
             let mut random = Random::for_case(seed ^ 0xda3a, number);
             let ending = match shutdown {
                 LastShutdown::Clean => Ending::Clean,
+                LastShutdown::Killed if number.is_multiple_of(2) => Ending::BeforeMaintenance,
                 LastShutdown::Killed => Ending::Settled,
             };
             let setup = Setup::random(&mut random);
@@ -208,17 +179,13 @@ pub fn damage(
         }
         let (_, template) = template.as_ref().expect("it was just made");
         let mut random = Random::for_case(seed ^ 0x7a1a, trial);
-        let mut damaged = template.copy();
-        let mut description = match corruption {
+        let damaged = template.copy();
+        let description = match corruption {
             Corruption::One => corrupt::any(&damaged, &template.files, &mut random),
             Corruption::ManyBits => (0..2 + random.below(16))
                 .map(|_| corrupt::flip(&damaged, &template.files, &mut random))
                 .collect(),
         };
-        if template.lacks_log_state(&damaged) || template.shortens_journal(&damaged) {
-            damaged = template.copy();
-            description = corrupt::flip(&damaged, &template.non_journal_files(), &mut random);
-        }
         let outcome = template.judge(&damaged, random.below(u64::MAX));
         counts.add(outcome, only.is_some(), || format!("run {trial}, {description}"));
         if only.is_some() {

@@ -14,7 +14,7 @@ use vltava_broker_core::directories::{Directories, Journaling, OpenInput, OpenLo
 use vltava_commitlog::log::{Log, LogConfig, ScanMode};
 use vltava_model::batch::Batch;
 use vltava_model::epochs::LeaderEpochs;
-use vltava_model::{BrokerEpoch, ClusterId, DirectoryId, NodeId, Offset, TopicPartition};
+use vltava_model::{BrokerEpoch, ClusterId, DirectoryId, Level, NodeId, Offset, TopicPartition};
 use vltava_storage::{FilePool, MemoryStorage, Storage};
 
 use super::disk::PreemptingDisk;
@@ -179,6 +179,7 @@ impl Process {
         };
         let directories = Directories::open(&input).map_err(|error| error.to_string())?;
         directories.bind(CLUSTER)?;
+        directories.set_level(Level::HIGHEST);
         let directory = directories.working()[0];
         Ok(Self {
             storage: storage.clone(),

@@ -9,7 +9,7 @@ mod changes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use vltava_commitlog::durability::{EntryBody, JournalEntry, SyncPriority};
+use vltava_commitlog::durability::{DurableEnd, EntryBody, JournalEntry, SyncPriority};
 use vltava_commitlog::log::{SyncPoint, UnsavedEpochs};
 use vltava_model::{BrokerEpoch, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use vltava_storage::MemoryStorage;
@@ -47,6 +47,8 @@ pub struct Workload {
 pub enum Ending {
     /// At random: abruptly, or with a clean shutdown.
     Any,
+    /// Killed when everything is synced, before a shard has taken note of the journal's checkpoints.
+    BeforeMaintenance,
     /// Everything is synced, but no clean shutdown marker is written.
     Settled,
     /// A clean shutdown.
@@ -311,18 +313,21 @@ impl<'a> Driver<'a> {
 
     fn end(mut self, ending: Ending) -> Workload {
         let is_clean = ending == Ending::Clean || (ending == Ending::Any && self.random.percent(25));
-        if is_clean || ending == Ending::Settled {
+        if is_clean || ending != Ending::Any {
             self.settle();
             while self.flushing > 0 {
                 let flushed = self.flushed.1.recv().expect("the driver holds a sender");
                 self.on_flushed(flushed);
             }
-            // A background sync counts only once its recovery point is saved: until then, a crash leaves a
-            // log that is treated like any log with a torn tail.
             loop {
                 let before = self.now();
                 self.idle();
-                self.maintain();
+                if ending == Ending::BeforeMaintenance {
+                    self.take_saved();
+                    self.process.save_points();
+                } else {
+                    self.maintain();
+                }
                 if self.now() == before && self.saving.is_empty() {
                     break;
                 }
@@ -432,6 +437,21 @@ impl<'a> Driver<'a> {
         }
         unsaved.into_iter().for_each(|partition| self.save_epochs(partition));
         self.process.save_points();
+        self.save_evidence();
+    }
+
+    /// Every truncation here begins a new epoch, so all logs match their leaders' in the current one.
+    fn save_evidence(&mut self) {
+        let epoch = self.epoch();
+        let is_all_durable = self.entries.is_empty() && self.in_flight == 0;
+        for (partition, log) in &mut self.process.logs {
+            log.mark_state().expect("the disk has no faults");
+            if is_all_durable && self.replicas[partition].flush == Flush::Journal {
+                let end = DurableEnd { epoch, offset: log.log_end() };
+                self.process.directories.record_durable_end(self.process.directory, *partition, end);
+            }
+        }
+        self.process.directories.save_watermarks();
     }
 
     fn epoch(&self) -> LeaderEpoch {

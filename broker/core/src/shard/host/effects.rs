@@ -93,7 +93,15 @@ impl Host {
                 // The receiver lives as long as the broker.
                 let _ = turn.proposals.send(proposal);
             }
-            Effect::Subscribe { leader, leader_epoch, log_start, log_end, durable_end, last_epoch } => {
+            Effect::Subscribe {
+                leader,
+                leader_epoch,
+                log_start,
+                log_end,
+                durable_end,
+                last_epoch,
+                recent_epochs,
+            } => {
                 let spec = FollowSpec {
                     partition: self.partition,
                     shard: turn.shard.clone(),
@@ -102,6 +110,7 @@ impl Host {
                     log_end,
                     durable_end,
                     last_epoch,
+                    recent_epochs,
                     directory: self.directory,
                 };
                 self.follow(turn, leader, spec);
@@ -350,6 +359,7 @@ impl Host {
                 offset,
                 producers: self.producers_for_follower(offset),
             }),
+            SubscribeReply::HandingOver { log_start } => SubscribeOutcome::HandingOver { log_start },
             SubscribeReply::Refused(code) => SubscribeOutcome::Refused(code),
         };
         respond(request.reply, outcome);

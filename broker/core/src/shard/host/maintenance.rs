@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use vltava_commitlog::durability::EntryBody;
+use vltava_commitlog::durability::{DurableEnd, EntryBody};
 use vltava_commitlog::log::{
     CompactionResult, DeletedSegment, DeletionReason, Log, LogError, RetentionScope,
 };
@@ -30,8 +30,9 @@ impl Host {
         self.shared.traffic().measure(self.is_leader(), turn.now);
     }
 
-    /// Passes the high watermark to the log directory, for its next checkpoint.
+    /// Passes the high watermark and the durable end to the log directory, for its next checkpoint.
     pub fn record_watermark(&mut self, turn: &mut Turn<'_>) {
+        self.record_durable_end(turn);
         let level = turn.state.image.load().level();
         let Some(mut watermark) = self.machine.watermark_to_checkpoint() else { return };
         let directories = &turn.state.directories;
@@ -44,6 +45,31 @@ impl Host {
         watermark.matched_in = watermark.matched_in.filter(|_| is_defensible);
         if level >= Level::STORED_WATERMARKS {
             directories.record_watermark(self.directory, self.partition, watermark);
+        }
+    }
+
+    /// A log that matches its leader's is not truncated for the rest of that epoch. A relaxed log needs no such evidence,
+    /// because each of its fsyncs moves its recovery point.
+    fn record_durable_end(&self, turn: &Turn<'_>) {
+        let offsets = self.machine.offsets();
+        if let Some(epoch) = self.machine.matched_in()
+            && offsets.durable_end > offsets.log_start
+            && self.assign.config.is_synced()
+            && !self.is_stopped()
+        {
+            let end = DurableEnd { epoch, offset: offsets.durable_end };
+            turn.state.directories.record_durable_end(self.directory, self.partition, end);
+        }
+    }
+
+    /// Catches up on a mark that was not written together with the log's state file.
+    pub fn mark_log_state(&mut self, turn: &mut Turn<'_>) {
+        if self.log.lacks_state_mark() && !self.has_pending_change() && !self.is_stopped() {
+            self.change_log(turn, None, Log::mark_state, |host, turn, result| {
+                if let Err(error) = result {
+                    turn.handle_error_later(host.partition, host.directory, &error);
+                }
+            });
         }
     }
 

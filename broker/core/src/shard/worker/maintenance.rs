@@ -126,6 +126,7 @@ impl Worker {
                         host.retain(turn, now_ms);
                     }
                     host.remove_deleted(turn);
+                    host.mark_log_state(turn);
                 });
             }
             self.finish_log_changes();

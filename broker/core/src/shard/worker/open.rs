@@ -394,7 +394,7 @@ fn open_log(state: &BrokerState, request: &OpenRequest) -> Result<OpenedLog, Ope
     if directories.has_failed(directory) {
         return Err(OpenLogError::Io(std::io::Error::other("the log directory is offline")));
     }
-    let config = log_config(&assign.config);
+    let config = log_config(assign);
     let partition = assign.partition;
     let confirmed_ms = state.clock.confirmed_ms();
     let now_ms = confirmed_ms.unwrap_or_else(|| state.clock.now_ms());

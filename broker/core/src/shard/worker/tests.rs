@@ -151,6 +151,7 @@ impl Follower {
             standbys: Vec::new(),
             config: Arc::new(self.config.clone()),
             cluster: ClusterConfig::default(),
+            level: vltava_model::Level::HIGHEST,
             shared: shared.clone(),
             directory,
         }
@@ -402,6 +403,7 @@ fn a_follower_that_subscribes_on_another_stream_is_told_that_the_subscription_be
             log_end: Offset::ZERO,
             durable_end: Offset::ZERO,
             last_epoch: None,
+            recent_epochs: Default::default(),
             slot: 7,
             wake: wakes[stream as usize].clone(),
             reply,

@@ -65,6 +65,9 @@ fn checkpoint(shared: &Arc<JournalShared>, covered: usize) -> Result<(), Journal
         })?;
         left = rest;
     }
+    if covered > 0 && !seeded(SeededBug::FreesJournalBeforeEvidence) {
+        shared.observer.save_durable_ends();
+    }
     for _ in 0..covered {
         // A journal that is being stopped has skipped partitions.
         if shared.state().stage == Stage::Stopping {
@@ -95,7 +98,7 @@ fn sync_partition(
     // is held during the report, so that a truncation comes before or after it.
     let mut dirty = lock(&shared.dirty);
     if let Some(end) = dirty.finish_partition(partition) {
-        shared.observer.synced(partition, end);
+        shared.observer.synced(partition, end.offset, end.append_epoch);
     }
     Ok(())
 }

@@ -185,7 +185,7 @@ impl Committer {
         for (partition, end) in synced.ends {
             dirty.forget(partition);
             if let Some(end) = end {
-                self.shared.observer.synced(partition, end);
+                self.shared.observer.synced(partition, end.offset, end.append_epoch);
             }
         }
         drop(dirty);

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use vltava_model::{Offset, TopicPartition};
+use vltava_model::{LeaderEpoch, Offset, TopicPartition};
 
 use super::entry::{EntryBody, JournalEntry};
 use super::write_out::PIECE_BYTES;
@@ -20,11 +20,18 @@ pub(super) struct DirtySegments {
     running: BTreeMap<TopicPartition, DirtyPartition>,
 }
 
+/// Where a log ended after its last frame.
+#[derive(Clone, Copy)]
+pub(super) struct FrameEnd {
+    pub offset: Offset,
+    /// The leader epoch of that frame, if it is an append. A truncation may follow other frames in their own epoch.
+    pub append_epoch: Option<LeaderEpoch>,
+}
+
 #[derive(Default)]
 struct DirtyPartition {
-    /// Where the log ended after its last frame; `None` if nothing was appended, or the log was truncated
-    /// since.
-    end: Option<Offset>,
+    /// `None` if nothing was appended, or the log was truncated since.
+    end: Option<FrameEnd>,
     /// Without duplicates.
     segments: Vec<Arc<dyn StorageFile>>,
     /// The size of its batches in the journal.
@@ -38,7 +45,8 @@ impl DirtySegments {
         match &entry.body {
             EntryBody::Append { end_offset, segment, bytes, .. } => {
                 let partition = self.next.entry(entry.partition).or_default();
-                partition.end = Some(*end_offset);
+                partition.end =
+                    Some(FrameEnd { offset: *end_offset, append_epoch: Some(entry.leader_epoch) });
                 add_segment(&mut partition.segments, segment);
                 let pieces = partition.bytes / PIECE_BYTES;
                 partition.bytes += bytes.len() as u64;
@@ -55,7 +63,8 @@ impl DirtySegments {
 
     /// Adds segments that hold, unsynced, the frames that were recovered for the partition.
     pub fn keep(&mut self, partition: TopicPartition, end: Offset, segments: Vec<Arc<dyn StorageFile>>) {
-        self.next.insert(partition, DirtyPartition { end: Some(end), segments, bytes: 0 });
+        let end = Some(FrameEnd { offset: end, append_epoch: None });
+        self.next.insert(partition, DirtyPartition { end, segments, bytes: 0 });
     }
 
     /// How many partitions were written since the last checkpoint began.
@@ -102,7 +111,7 @@ impl DirtySegments {
 
     /// Removes a partition that the running checkpoint has synced. Returns the offset below which its log is
     /// durable, unless the log was truncated or deleted meanwhile.
-    pub fn finish_partition(&mut self, partition: TopicPartition) -> Option<Offset> {
+    pub fn finish_partition(&mut self, partition: TopicPartition) -> Option<FrameEnd> {
         self.running.remove(&partition)?.end
     }
 }

@@ -32,6 +32,7 @@ mod checkpointer;
 mod claim;
 mod commit;
 mod dirty;
+mod durable_end;
 mod entry;
 mod erasure;
 mod error;
@@ -71,6 +72,7 @@ use shared::{
 use vltava_storage::{Storage, StorageFile};
 
 pub use claim::CommitClaim;
+pub use durable_end::DurableEnd;
 pub use entry::{EntryBody, JournalEntry, RecoveredBody, RecoveredFrame};
 pub use error::{CompletionCallback, JournalError, RecoverError, RefusedSubmission, SubmitError};
 pub use metrics::{JournalMetrics, JournalMetricsSnapshot};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use vltava_model::thresholds::Threshold;
-use vltava_model::{Offset, TopicPartition};
+use vltava_model::{LeaderEpoch, Offset, TopicPartition};
 
 use super::error::JournalError;
 use super::format::{FILE_HEADER_BYTES, FRAME_HEADER_BYTES, GROUP_HEADER_BYTES};
@@ -94,18 +94,27 @@ impl JournalOptions {
     }
 }
 
-/// Gets events on the journal's threads, so it must neither block nor panic.
+/// Gets events on the journal's threads, so it must not panic, and only [`Self::save_durable_ends`] may block.
 pub trait JournalObserver: Send + Sync {
     /// Everything that `partition` submitted up to `end` is on stable storage in its segments. The recovery
     /// point may move there, or to the log's end if the log was truncated since.
-    fn synced(&self, partition: TopicPartition, end: Offset);
+    ///
+    /// `append_epoch` is the leader epoch of the entry that appended up to `end`, if that is known. The two are a
+    /// [`super::DurableEnd`].
+    fn synced(&self, partition: TopicPartition, end: Offset, append_epoch: Option<LeaderEpoch>);
+
+    /// Files are about to be freed, and with them the only proof of the ends that were reported so far. It may wait for
+    /// the disk, but not for a submitter, which may be waiting for one of those files.
+    fn save_durable_ends(&self);
 
     /// The journal failed for good. Called once.
     fn failed(&self, error: &JournalError);
 }
 
 impl JournalObserver for () {
-    fn synced(&self, _partition: TopicPartition, _end: Offset) {}
+    fn synced(&self, _partition: TopicPartition, _end: Offset, _append_epoch: Option<LeaderEpoch>) {}
+
+    fn save_durable_ends(&self) {}
 
     fn failed(&self, _error: &JournalError) {}
 }

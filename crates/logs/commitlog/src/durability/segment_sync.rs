@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use vltava_model::{Offset, TopicPartition};
+use vltava_model::TopicPartition;
 use vltava_storage::StorageFile;
 use vltava_threads::{JoinHandle, lock, try_for_each_concurrently};
 
-use super::dirty::add_segment;
+use super::dirty::{FrameEnd, add_segment};
 use super::entry::{EntryBody, JournalEntry};
 use super::error::JournalError;
 use super::shared::JournalShared;
@@ -24,7 +24,7 @@ pub(super) type Segments = Vec<Arc<dyn StorageFile>>;
 pub(super) struct SegmentSync {
     segments: Segments,
     /// The end of each log, to be reported once the group is durable.
-    pub ends: BTreeMap<TopicPartition, Option<Offset>>,
+    pub ends: BTreeMap<TopicPartition, Option<FrameEnd>>,
 }
 
 impl SegmentSync {
@@ -34,12 +34,12 @@ impl SegmentSync {
             let end = sync.ends.entry(entry.partition).or_default();
             match &entry.body {
                 EntryBody::Append { end_offset, segment, .. } => {
-                    *end = Some(*end_offset);
+                    *end = Some(FrameEnd { offset: *end_offset, append_epoch: Some(entry.leader_epoch) });
                     add_segment(&mut sync.segments, segment);
                 }
                 EntryBody::Truncate { .. } => *end = None,
                 EntryBody::Sync { end_offset, segments } => {
-                    *end = Some(*end_offset);
+                    *end = Some(FrameEnd { offset: *end_offset, append_epoch: None });
                     segments.iter().for_each(|segment| add_segment(&mut sync.segments, segment));
                 }
                 EntryBody::StartOffset { .. } | EntryBody::Delete | EntryBody::Empty { .. } => {}

@@ -60,9 +60,11 @@ struct RecordingObserver {
 }
 
 impl JournalObserver for RecordingObserver {
-    fn synced(&self, partition: TopicPartition, end: Offset) {
+    fn synced(&self, partition: TopicPartition, end: Offset, _append_epoch: Option<LeaderEpoch>) {
         self.synced.lock().unwrap().push((partition, end));
     }
+
+    fn save_durable_ends(&self) {}
 
     fn failed(&self, error: &JournalError) {
         self.failed.lock().unwrap().push(error.clone());

@@ -43,6 +43,8 @@ pub struct LogConfig {
     /// The limit for the newest batches that one log keeps in memory: enough for several large batches in
     /// flight, so that followers read them from there.
     pub tail_bytes_max: usize,
+    /// Whether the feature level allows the file that marks a log as having a `log-state`.
+    pub is_state_marked: bool,
 }
 
 impl Default for LogConfig {
@@ -59,6 +61,7 @@ impl Default for LogConfig {
             retention_bytes: None,
             timestamp_ahead_max: Duration::from_secs(3600),
             tail_bytes_max: 8 << 20,
+            is_state_marked: true,
         }
     }
 }

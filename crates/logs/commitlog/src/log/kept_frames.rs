@@ -168,8 +168,13 @@ mod tests {
         let point = Some(log.close_clean().unwrap());
         let first = dir.join("00000000000000000000.log");
         storage.flip_bit(&first, 70, 0);
-        let unclean =
-            |frames, scan| RecoveryInput { recovery_point: point, frames, clean: false, scan, now_ms: 5 };
+        let unclean = |frames, scan| RecoveryInput {
+            recovery_point: point,
+            frames,
+            scan,
+            now_ms: 5,
+            ..RecoveryInput::default()
+        };
         let frames = vec![append(9), append(12)];
         assert!(matches!(open(unclean(frames.clone(), ScanMode::All)), Err(RecoveryError::Corrupt(_))));
         keep_frames(&storage, &dir, &frames[..1]).unwrap();

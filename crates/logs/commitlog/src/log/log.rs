@@ -23,7 +23,7 @@ use super::reader::{LogReader, LogShared, LogView};
 use super::recovery::{RecoveryError, RecoveryInput, RecoveryReport, recover};
 use super::retention::PendingDeletion;
 use super::segment::{Extent, Segment};
-use super::state_file::{self, LogState};
+use super::state_file::{self, LogState, StateMark};
 use super::tail::{Tail, TailBudget};
 use super::truncation_history::TruncationHistory;
 use vltava_storage::{FilePool, StorageFile};
@@ -76,6 +76,7 @@ pub struct Log {
     /// The newest one that was written or read successfully.
     pub(super) good_snapshot: Option<Offset>,
     pub(super) state: LogState,
+    state_mark: StateMark,
     /// Segments below the log start whose files still exist, oldest first.
     pub(super) pending_deletions: Vec<PendingDeletion>,
     pub(super) recovery_point: Offset,
@@ -120,6 +121,7 @@ impl Log {
             snapshots: recovered.snapshots,
             good_snapshot: recovered.good_snapshot,
             state: recovered.state,
+            state_mark: recovered.state_mark,
             pending_deletions: Vec::new(),
             recovery_point: recovered.recovery_point,
             compaction: recovered.compaction,
@@ -490,6 +492,31 @@ impl Log {
     pub(super) fn write_state(&mut self, state: LogState) -> Result<(), LogError> {
         state_file::write(&self.location, &state).map_err(LogError::replacing)?;
         self.state = state;
+        if self.state_mark == StateMark::NotNeeded {
+            self.state_mark = StateMark::Missing;
+        }
+        Ok(self.write_state_mark()?)
+    }
+
+    /// Whether [`Self::mark_state`] has work to do: the state file is from a recovery, a copy or an earlier feature
+    /// level, or the disk was full.
+    pub fn lacks_state_mark(&self) -> bool {
+        self.state_mark == StateMark::Missing && self.config.is_state_marked
+    }
+
+    /// Durably notes that the log has a state file, so that its loss is detected.
+    pub fn mark_state(&mut self) -> Result<(), LogError> {
+        self.change(|log| Ok(log.write_state_mark()?))
+    }
+
+    fn write_state_mark(&mut self) -> std::io::Result<()> {
+        if self.lacks_state_mark() {
+            match state_file::write_mark(&self.location) {
+                Ok(()) => self.state_mark = StateMark::Present,
+                Err(error) if vltava_storage::is_full(&error) => {}
+                Err(error) => return Err(error),
+            }
+        }
         Ok(())
     }
 
@@ -522,6 +549,7 @@ impl Log {
     /// On a full disk everything is synced, but the shutdown must not be marked as clean.
     pub fn close_clean(mut self) -> Result<Offset, LogError> {
         self.remove_deleted(None)?;
+        self.mark_state()?;
         let point = self.sync_point()?;
         self.change(|log| {
             for file in &point.files {

@@ -1,7 +1,10 @@
 //! The state of a log that its segments can't show, as a checkpoint named `log-state`: the log start, and
 //! whether the log was being emptied.
 //!
-//! A log that never moved its start has no such file. Payload, big-endian: log start (8), phase (1), the
+//! A log that never moved its start has no such file. So an empty second file marks the logs that have one: without it, a
+//! lost state file would bring deleted records back.
+//!
+//! Payload, big-endian: log start (8), phase (1), the
 //! recent truncations; since version 2 also topic id (16) and partition (4).
 
 use std::io;
@@ -16,6 +19,7 @@ use super::truncation_history::{HISTORY_BYTES, TruncationHistory};
 use vltava_storage::checkpoint::{CheckpointKind, write_checkpoint};
 
 const NAME: &str = "log-state";
+pub(super) const MARK: &str = "has-log-state";
 const KIND: CheckpointKind = CheckpointKind(*b"LOGS");
 const VERSION: u16 = 2;
 /// Has no identity. Still read, because logs of earlier releases have it.
@@ -37,6 +41,31 @@ pub(crate) struct LogState {
     /// Recent truncations, noted here when the segment that notes them may be removed.
     pub truncations: TruncationHistory,
     pub phase: Phase,
+}
+
+/// Whether the state file exists, and the mark that says so.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum StateMark {
+    NotNeeded,
+    Missing,
+    Present,
+}
+
+pub(super) fn find_mark(location: &LogLocation, has_mark: bool) -> io::Result<StateMark> {
+    if has_mark {
+        return Ok(StateMark::Present);
+    }
+    Ok(if location.storage.exists(&path(location))? { StateMark::Missing } else { StateMark::NotNeeded })
+}
+
+/// The state file must be durable, so that no crash leaves the mark alone.
+pub(super) fn write_mark(location: &LogLocation) -> io::Result<()> {
+    location.storage.create(&location.dir.join(MARK))?.sync_data()?;
+    location.storage.sync_dir(&location.dir)
+}
+
+pub(super) fn missing(location: &LogLocation) -> Damage {
+    Damage::of_file(path(location), "the file is missing, so the log's start is unknown")
 }
 
 fn path(location: &LogLocation) -> PathBuf {

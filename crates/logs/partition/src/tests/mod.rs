@@ -1,6 +1,7 @@
 //! The state machine's behaviour, event by event: node 1 is under test, 2 and 3 are its peers.
 
 mod following;
+mod handover;
 mod isr;
 mod leading;
 mod racks;
@@ -144,8 +145,14 @@ impl Harness {
             log_end: at(log_end),
             durable_end: at(log_end),
             last_epoch: last.map(epoch),
+            recent_epochs: LeaderEpochs::new(),
             first_batch: self.first_batch.unwrap_or(self.machine.offsets().log_start),
         };
+        self.send_subscription(request)
+    }
+
+    fn send_subscription(&mut self, request: FollowerSubscribe) -> (SubscribeReply, Vec<Effect>) {
+        let token = request.token;
         let mut effects = self.step(Event::FollowerSubscribe(request));
         let index = effects.iter().position(|effect| matches!(effect, Effect::SubscribeReply { .. }));
         match effects.remove(index.expect("every subscription gets a reply")) {

@@ -226,6 +226,11 @@ impl World {
                 SubscribeReply::StartAt(log_start) => {
                     self.step(receiver.node, Event::LeaderStartAt { leader_epoch, log_start }, Vec::new())
                 }
+                SubscribeReply::HandingOver { log_start } => {
+                    let event = Event::StreamLost { leader_epoch };
+                    self.at(self.now + 20 * MS, SimEvent::StreamLost { process: follower, event });
+                    self.step(receiver.node, Event::LeaderHandingOver { leader_epoch, log_start }, Vec::new())
+                }
                 SubscribeReply::Refused(_) => {
                     let event = Event::StreamLost { leader_epoch };
                     let at = self.now + 20 * MS;

@@ -267,7 +267,15 @@ impl World {
                 let request = AlterIsr { node: id, broker_epoch, leader_epoch, partition_epoch, isr };
                 self.propose(id, proposal, request);
             }
-            Effect::Subscribe { leader, leader_epoch, log_start, log_end, durable_end, last_epoch } => {
+            Effect::Subscribe {
+                leader,
+                leader_epoch,
+                log_start,
+                log_end,
+                durable_end,
+                last_epoch,
+                recent_epochs,
+            } => {
                 let token = RequestToken::new(0);
                 let follower = identity;
                 let process = self.nodes[&id].process().expect("the node is running");
@@ -281,6 +289,7 @@ impl World {
                     log_end,
                     durable_end,
                     last_epoch,
+                    recent_epochs,
                     // This simulation never deletes up to the middle of a batch.
                     first_batch: Offset::MAX,
                 };

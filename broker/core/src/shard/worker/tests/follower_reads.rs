@@ -252,6 +252,7 @@ impl Leader {
             log_end: Offset::new(3),
             durable_end: Offset::new(3),
             last_epoch: Some(LeaderEpoch::new(1)),
+            recent_epochs: Default::default(),
             slot: Self::SLOT,
             wake: wake.clone(),
             reply,

@@ -37,6 +37,7 @@ impl Follower {
             log_end: offset,
             durable_end: offset,
             last_epoch: None,
+            recent_epochs: Default::default(),
             slot: 7,
             wake: Arc::default(),
             reply,

@@ -26,6 +26,7 @@ fn progress_commits_records_without_a_turn_but_overtakes_nothing() {
         log_end: Offset::ZERO,
         durable_end: Offset::ZERO,
         last_epoch: None,
+        recent_epochs: Default::default(),
         slot: 7,
         wake: Arc::default(),
         reply,

@@ -43,6 +43,7 @@ pub(super) fn execute(
     let scan_input = ScanInput {
         producers_at_start: saved.producers_at_start(location, &inventory, &plan)?,
         trusted: plan.trusted,
+        required_end: plan.required_end,
         proven: plan.proven,
         state: LogState { truncations: plan.truncations.clone(), ..plan.state.clone() },
         torn_end: plan.torn_end,
@@ -67,6 +68,7 @@ pub(super) fn execute(
     inventory.remove_left_over(location, &outcome.segments, saved.scan_from, log_start)?;
     Ok(RecoveredLog {
         state: plan.state,
+        state_mark: state_file::find_mark(location, inventory.has_state_mark)?,
         segments: outcome.segments,
         saved_epochs: saved.on_disk.unwrap_or_default(),
         epochs,

@@ -10,6 +10,7 @@ use crate::log::check::{self, CheckSeed};
 use crate::log::compaction::{self, CompactionProgress};
 use crate::log::location::{FileKind, LogLocation, parse_staged};
 use crate::log::segment::{Segment, remove_files};
+use crate::log::state_file;
 use crate::log::truncation_history::TruncationHistory;
 
 /// An operator creates this file to give up the records of lost segments at the start of a log.
@@ -26,6 +27,8 @@ pub(crate) struct Inventory {
     /// Whether the log was ever compacted.
     pub is_compacted: bool,
     pub is_lost_start_accepted: bool,
+    /// Whether the log is known to have had a state file.
+    pub has_state_mark: bool,
     /// Temporary files of a compaction.
     staged: Vec<String>,
 }
@@ -37,6 +40,7 @@ impl Inventory {
         let mut others = BTreeSet::new();
         let mut is_compacted = false;
         let mut is_lost_start_accepted = false;
+        let mut has_state_mark = false;
         let mut staged = Vec::new();
         for name in location.storage.list(&location.dir)? {
             match FileKind::parse(&name) {
@@ -47,12 +51,13 @@ impl Inventory {
                 }
                 None if parse_staged(&name).is_some() => staged.push(name),
                 None if name == ACCEPT_LOST_START => is_lost_start_accepted = true,
+                None if name == state_file::MARK => has_state_mark = true,
                 None => is_compacted |= name == compaction::NAME,
             }
         }
         bases.sort_unstable();
         snapshots.sort_unstable();
-        Ok(Self { bases, snapshots, others, is_compacted, is_lost_start_accepted, staged })
+        Ok(Self { bases, snapshots, others, is_compacted, is_lost_start_accepted, has_state_mark, staged })
     }
 
     /// Finishes the replacement of segments that `progress` names, if a crash has interrupted it, and removes

@@ -1,7 +1,7 @@
 //! Recovery of a log when it is opened: verifies what may be torn, and applies the journal's frames.
 //!
-//! There are three ranges. Below the recovery point everything must be there: damage is an error, never
-//! silently truncated. Data in a journal frame must be there too, and is written if it is missing. After
+//! There are three ranges. Below the recovery point and the durable end everything must be there: damage is an
+//! error, never silently truncated. Data in a journal frame must be there too, and is written if it is missing. After
 //! that, all consecutive intact batches stay, and the first other bytes end the log. Sealed segments below
 //! the recovery point are not even opened.
 //!
@@ -37,9 +37,9 @@ use super::damage::{Damage, SegmentError};
 use super::location::{FileKind, LogLocation};
 use super::producers::Producers;
 use super::segment::{Segment, remove_files};
-use super::state_file::{self, LogState};
+use super::state_file::{self, LogState, StateMark};
 use super::truncation_history::TruncationHistory;
-use crate::durability::RecoveredFrame;
+use crate::durability::{DurableEnd, RecoveredFrame};
 use inventory::Inventory;
 use plan::{RecoveryPlan, StoredLog};
 
@@ -49,6 +49,8 @@ pub struct RecoveryInput {
     /// The recovery point that the log had last, 0 if it never had one. `None` if it is not known any more:
     /// then all is read, and a torn end counts as damage, because it may have been synced.
     pub recovery_point: Option<Offset>,
+    /// The last saved evidence of how far the log was durable.
+    pub durable_end: Option<DurableEnd>,
     /// The journal's frames for this log, in order.
     pub frames: Vec<RecoveredFrame>,
     /// The log was closed by [`super::Log::close_clean`], and nothing has been written since.
@@ -117,6 +119,7 @@ impl From<SegmentError> for RecoveryError {
 /// A log after recovery.
 pub(crate) struct RecoveredLog {
     pub state: LogState,
+    pub state_mark: StateMark,
     /// At least one; the last one is the active one.
     pub segments: Vec<Arc<Segment>>,
     pub epochs: LeaderEpochs,
@@ -166,6 +169,9 @@ fn read_stored(
         // If the process was killed before it fsynced the directory, the file's name is only in the page cache.
         location.storage.sync_dir(&location.dir)?;
     }
+    if state.is_none() && inventory.has_state_mark && !inventory.is_lost_start_accepted {
+        return Err(state_file::missing(location).into());
+    }
     let mut state = state.unwrap_or_default();
     if inventory.is_lost_start_accepted {
         accept_lost_start(location, inventory, &mut state)?;
@@ -174,13 +180,14 @@ fn read_stored(
     Ok(StoredLog { bases: inventory.bases.clone(), state, compaction, truncations })
 }
 
-/// Moves the log start to the first remaining segment. The operator's file applies only once.
+/// Moves the log start to the first remaining segment, and replaces a missing state file. The operator's file applies only
+/// once.
 fn accept_lost_start(location: &LogLocation, inventory: &Inventory, state: &mut LogState) -> io::Result<()> {
     if let Some(first) = inventory.bases.first().filter(|first| **first > state.log_start) {
         tracing::warn!(log = %location.dir.display(), from = %state.log_start, to = %first, "moving the log start past lost segments, as requested");
         state.log_start = *first;
-        state_file::write(location, state)?;
     }
+    state_file::write(location, state)?;
     location.storage.remove(&location.dir.join(inventory::ACCEPT_LOST_START))?;
     location.storage.sync_dir(&location.dir)
 }

@@ -40,8 +40,10 @@ pub(super) struct RecoveryPlan {
     pub recovery_point: Option<Offset>,
     /// The scan must start at or below this offset. `None` means that it reads the entire log.
     pub latest_scan_start: Option<Offset>,
-    /// A batch that is missing below this offset means corruption.
+    /// Below this offset, the segments and their `.check` files were fsynced.
     pub trusted: Offset,
+    /// A log that ends below this offset after the replay is corrupted.
+    pub required_end: Offset,
     /// Batches outside this range may be only in the page cache, and are written again.
     pub proven: SyncedRange,
     pub torn_end: TornEndPolicy,
@@ -70,6 +72,9 @@ impl RecoveryPlan {
             .map(|point| point.min(first_replayed));
         // Without a recovery point, sealed segments count as fsynced, so that corruption in them is reported.
         let trusted = recovery_point.or(stored.bases.last().copied()).max(replay.durable).unwrap_or_default();
+        // A log that ends below its start lacks only deleted records.
+        let durable_end = valid_durable_end(input, &stored.truncations, &replay)
+            .filter(|end| !is_emptied && *end > state.log_start);
         let proven = if input.clean && input.frames.is_empty() {
             SyncedRange::All
         } else {
@@ -91,6 +96,7 @@ impl RecoveryPlan {
             recovery_point,
             latest_scan_start,
             trusted,
+            required_end: durable_end.map_or(trusted, |end| end.max(trusted)),
             proven,
             torn_end,
         })
@@ -141,4 +147,15 @@ fn valid_recovery_point(
         None if input.clean => saved,
         None => truncations.limit(saved),
     })
+}
+
+/// The saved durable end, unless a truncation may have followed it.
+fn valid_durable_end(
+    input: &RecoveryInput,
+    truncations: &TruncationHistory,
+    replay: &ReplayPlan,
+) -> Option<Offset> {
+    let saved = input.durable_end?;
+    let is_outdated = replay.truncation.is_some() || truncations.newest() > Some(saved.epoch);
+    (!is_outdated || seeded(SeededBug::TrustsTruncatedDurableEnd)).then_some(saved.offset)
 }

@@ -59,8 +59,10 @@ enum NextBatch {
 
 /// What is known before the scan begins.
 pub(super) struct ScanInput {
-    /// Below this, everything must be there.
+    /// Below this, everything must be in the segments and their `.check` files.
     pub(super) trusted: Offset,
+    /// Below this, every batch must be in the segments or in the journal.
+    pub(super) required_end: Offset,
     /// What a successful sync has made durable. Everything else may be in the page cache alone, even if it
     /// counts as synced because nothing is known.
     pub(super) proven: SyncedRange,
@@ -340,7 +342,7 @@ impl RecoveryScan {
         };
         let is_truncated =
             truncate_at.is_some() && matches!(self.peek_batch(Offset::MAX)?, NextBatch::Batch(_));
-        if self.next < self.input.trusted && !is_truncated {
+        if self.next < self.input.required_end && !is_truncated {
             return Err(end.into());
         }
         let has_more = |open: &OpenSegment| open.scanner.position() < open.scanner.file_len();

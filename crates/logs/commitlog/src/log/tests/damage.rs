@@ -132,7 +132,7 @@ fn every_flipped_bit_of_a_batch_is_refused_where_it_is_read() {
 #[test]
 fn a_shortened_or_lost_file_below_the_recovery_point_is_noticed() {
     let (storage, batches, point) = closed();
-    for path in names(&storage).into_iter().filter(|path| is_needed(path) && !path.ends_with("log-state")) {
+    for path in names(&storage).into_iter().filter(|path| is_needed(path)) {
         let file = storage.open(&path).unwrap();
         let mut content = vec![0; file.len().unwrap() as usize];
         file.read_exact_at(0, &mut content).unwrap();
@@ -345,6 +345,7 @@ fn a_full_scan_reads_the_whole_log() {
     let (storage, batches, point) = closed();
     let read_all = || {
         let input = RecoveryInput {
+            durable_end: None,
             recovery_point: Some(point),
             clean: true,
             scan: ScanMode::All,
@@ -435,4 +436,33 @@ fn lost_first_segments_are_corruption_unless_an_operator_accepts_the_loss() {
     }
     storage.remove(&last).unwrap();
     assert!(is_corrupt(true), "without any segment");
+}
+
+#[test]
+fn a_lost_state_file_is_corruption_unless_an_operator_accepts_the_loss() {
+    let (storage, _, point) = closed();
+    storage.remove(&Path::new(DIR).join("log-state")).unwrap();
+    assert!(matches!(open(&storage, point, true), Err(RecoveryError::Corrupt(_))));
+    storage.create(&Path::new(DIR).join("accept-lost-start")).unwrap();
+    for _ in 0..2 {
+        assert_eq!(open(&storage, point, true).unwrap().log_start(), Offset::ZERO);
+    }
+}
+
+#[test]
+fn a_state_file_is_marked_only_once_the_feature_level_allows_it() {
+    let storage = MemoryStorage::new();
+    let is_marked = || storage.exists(&Path::new(DIR).join("has-log-state")).unwrap();
+    let earlier_level = LogConfig { is_state_marked: false, ..config() };
+    let mut log =
+        Log::open(log_context(Arc::new(storage.clone())), earlier_level, RecoveryInput::default()).unwrap();
+    log.append(&batch_at(0, 1, 3), 5).unwrap();
+    log.advance_log_start(Offset::new(2)).unwrap();
+    let point = log.close_clean().unwrap();
+    assert!(!is_marked());
+
+    let mut log = open(&storage, point, true).unwrap();
+    assert!(log.lacks_state_mark());
+    log.mark_state().unwrap();
+    assert!(is_marked() && !log.lacks_state_mark());
 }

@@ -346,6 +346,7 @@ impl ModelHarness {
 
     fn open(&mut self, clean: bool) {
         let input = RecoveryInput {
+            durable_end: None,
             recovery_point: self.persisted,
             frames: self.frames.clone(),
             clean,

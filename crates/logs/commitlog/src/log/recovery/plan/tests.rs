@@ -3,7 +3,7 @@
 use vltava_model::LeaderEpoch;
 
 use super::*;
-use crate::durability::{RecoveredBody, RecoveredFrame};
+use crate::durability::{DurableEnd, RecoveredBody, RecoveredFrame};
 use crate::log::testing::batch_at;
 use crate::log::truncation_history::Truncation;
 
@@ -138,4 +138,18 @@ fn a_frame_with_an_incomplete_batch_is_an_error() {
     let bytes = batch_at(25, 2, 5).into_bytes().slice(..70);
     let input = crash([RecoveredBody::Append { base_offset: at(25), end_offset: at(30), bytes }]);
     assert!(RecoveryPlan::new(stored(), &input).is_err());
+}
+
+#[test]
+fn a_durable_end_is_required_unless_a_truncation_may_have_followed_it() {
+    let required_end = |stored, epoch, input| {
+        let durable_end = Some(DurableEnd { epoch: LeaderEpoch::new(epoch), offset: at(40) });
+        RecoveryPlan::new(stored, &RecoveryInput { durable_end, ..input }).unwrap().required_end
+    };
+    assert_eq!(required_end(stored(), 0, crash([])), at(40));
+    assert_eq!(required_end(truncated_at(22), 1, crash([])), at(40), "the truncation came first");
+    assert_eq!(required_end(truncated_at(22), 0, crash([])), at(22));
+    assert_eq!(required_end(stored(), 1, crash([RecoveredBody::Truncate { to: at(22) }])), at(22));
+    assert_eq!(required_end(stored(), 1, crash([RecoveredBody::Delete])), at(0));
+    assert_eq!(required_end(stored(), 1, crash([RecoveredBody::StartOffset { to: at(40) }])), at(25));
 }
