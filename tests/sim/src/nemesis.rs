@@ -110,8 +110,7 @@ impl NemesisOptions {
     /// Without the faults that partitions with so few replicas can't survive.
     pub fn tolerable_with(self, replicas_min: usize) -> Self {
         let excluded: &[&str] = match replicas_min {
-            // No other disk has a copy.
-            0 | 1 => &faults::LOSE_REPLICAS,
+            0 | 1 => &faults::NEED_OTHER_COPIES,
             // The remaining replica alone would accept no records.
             2 => &[faults::BROKER_LEAVES],
             _ => &[],

@@ -42,20 +42,10 @@ pub fn folder(machine: &Machine, partition: TopicPartition) -> Option<PathBuf> {
     folder_in(machine.handles().broker.as_ref()?, partition)
 }
 
-/// The logs of a running broker that are between a background fsync and their next recovery point. Faults spare their
-/// segments, because corruption there would look like a torn write after a kill (`docs/concepts/reliability.md`).
-pub fn awaiting_recovery_point(machine: &Machine) -> Vec<TopicPartition> {
+/// The folders of all replicas of a machine's running broker.
+pub fn folders(machine: &Machine) -> Vec<PathBuf> {
     let Some(broker) = machine.handles().broker.clone() else { return Vec::new() };
-    let mut awaiting = Vec::new();
-    for &partition in broker.partitions().keys() {
-        let Some(directory) = broker.directories.of(partition) else { continue };
-        // Refusing the offset leaves it for the log's shard.
-        broker.directories.take_synced(directory, partition, |_| {
-            awaiting.push(partition);
-            false
-        });
-    }
-    awaiting
+    broker.partitions().keys().filter_map(|partition| folder_in(&broker, *partition)).collect()
 }
 
 /// `Directories::folder_of` takes a lock that a suspended thread may hold.

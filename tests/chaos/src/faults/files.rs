@@ -13,7 +13,7 @@ use vltava_history::replicas;
 use super::{DataLoss, Fallible, Fault, Injection, Testbed};
 use crate::cluster::Role;
 
-/// Holds the log start once that has moved. Its loss is a documented limit: it can't be detected.
+/// Holds the log start once that has moved.
 const LOG_STATE: &str = "log-state";
 /// Covers the broker's restart and a pass of its scrubber.
 const DETECTION_TIME: Duration = Duration::from_secs(15);
@@ -98,7 +98,7 @@ fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        if entry.file_name() != LOG_STATE && entry.metadata()?.len() > 0 {
+        if entry.metadata()?.len() > 0 {
             files.push(entry.path());
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vltava_broker_core::state::BrokerState;
-use vltava_model::{Offset, TopicPartition};
+use vltava_model::{NodeId, Offset, TopicPartition};
 use vltava_storage::{MemoryStorage, Storage};
 
 use super::clients::{self, BUSY_TOPIC, COMPACTED_TOPIC, QUIET_TOPIC, RETENTION, SEGMENT_SPAN};
@@ -32,6 +32,8 @@ struct Write {
     at: Millis,
     /// Every replica must have deleted them after this time.
     deadline: Millis,
+    /// The later deadline that applies once such a broker leads, because it may have lost their append time.
+    postponements: BTreeMap<NodeId, Millis>,
 }
 
 impl Expiry {
@@ -47,19 +49,36 @@ impl Expiry {
                 let base = writes.last().map_or(Offset::ZERO, |last| last.end);
                 if end > base {
                     let deadline = began_at + SEGMENT_SPAN + RETENTION + HOUR;
-                    writes.push(Write { base, end, at: began_at, deadline });
+                    writes.push(Write { base, end, at: began_at, deadline, postponements: BTreeMap::new() });
                 }
             }
         }
     }
 
     /// The broker is killed right after a visit, and stays down for a skip. It may lose the append times of the segments that the
-    /// visit wrote or sealed. They count as new when it returns, and decide the retention of a partition that it leads or is copied for.
+    /// visit wrote or sealed. They count as new when it returns.
     pub fn record_absence(&mut self, broker: &BrokerState) {
         let now = clock::now();
         let held = self.writes.iter_mut().filter(|(partition, _)| broker.partition(**partition).is_some());
         for write in held.flat_map(|(_, writes)| writes).filter(|it| it.at + SEGMENT_SPAN + SKIP > now) {
-            write.deadline = write.deadline.max(now + SKIP + RETENTION + HOUR);
+            write.postponements.insert(broker.node_id, now + SKIP + RETENTION + HOUR);
+        }
+    }
+
+    /// A broker's append times matter only if it leads: it then decides the retention, and new replicas copy them.
+    pub fn record_leaders(&mut self, brokers: &[Arc<BrokerState>]) {
+        for (partition, writes) in &mut self.writes {
+            let leads = |broker: &&Arc<BrokerState>| {
+                broker
+                    .partition(*partition)
+                    .is_some_and(|replica| replica.shared().check_leader(None).is_ok())
+            };
+            for leader in brokers.iter().filter(leads) {
+                for write in writes.iter_mut() {
+                    write.deadline =
+                        write.deadline.max(write.postponements.remove(&leader.node_id).unwrap_or(0));
+                }
+            }
         }
     }
 

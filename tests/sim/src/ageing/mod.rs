@@ -233,7 +233,10 @@ impl AgeingRun {
             if let Some(exit) = self.world.exits.first() {
                 return Err(format!("{} exited: {}", exit.host, exit.reason));
             }
-            self.expiry.check_nothing_deleted_early(&self.running().unwrap_or_default())?;
+            let running = self.running().unwrap_or_default();
+            self.expiry.record_leaders(&running);
+            self.expiry.check_nothing_deleted_early(&running)?;
+            drop(running);
             match check(self) {
                 Err(_) if clock::now() < deadline => {}
                 result => return result,

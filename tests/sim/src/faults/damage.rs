@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use vltava_metadata::{BrokerState, Image, PartitionImage};
+use vltava_metadata::{Image, PartitionImage};
 use vltava_model::{DirectoryId, NodeId, TopicPartition};
 use vltava_storage::{MemoryStorage, Rot};
 
@@ -246,16 +246,21 @@ fn has_caught_up(damage: &DamageTracker, machine: &Machine, node: NodeId) -> boo
         })
 }
 
-/// Whether a broker is fenced, and in no ISR, ELR or last known ELR.
-pub fn is_dispensable(context: &mut FaultContext<'_>, node: NodeId) -> bool {
+/// Whether every other replica has all committed records, in each partition that may elect this broker.
+///
+/// If the broker has lost records, any replica that follows it then shows that. A replica that lacks them too would
+/// confirm its log instead, while the intact ones may be down.
+pub fn is_outvoted(context: &mut FaultContext<'_>, node: NodeId) -> bool {
     context.damage.refresh_image(context.world);
     let Some(image) = &context.damage.image else { return false };
-    let fenced = image.broker(node).is_some_and(|known| known.state == BrokerState::Fenced);
-    let mut partitions = image.stored_partitions();
-    fenced
-        && partitions.all(|(_, known)| {
-            [&known.isr, &known.elr, &known.last_known_elr].iter().all(|set| !set.contains(&node))
-        })
+    image.stored_partitions().all(|(partition, known)| {
+        let is_eligible = |node: &NodeId| known.isr.contains(node) || known.elr.contains(node);
+        let mut others = known.replicas.iter().filter(|other| **other != node);
+        let has_all_committed =
+            |other: &NodeId| context.world.invariants.has_all_committed(*other, partition);
+        !(is_eligible(&node) || known.last_known_elr.contains(&node))
+            || (others.clone().any(is_eligible) && others.all(has_all_committed))
+    })
 }
 
 /// Whether a machine's processes keep exiting on its corrupt disk.

@@ -47,8 +47,8 @@ impl Fault for ReplaceController {
 
 /// A broker that is down comes back with an old snapshot of its disk.
 ///
-/// Such a disk can't be told from a current one. So, as operators must, it is put in place only if the broker
-/// is fenced and no partition relies on it.
+/// The snapshot may be from its last process, so that nothing on it reveals its age. The other replicas must then
+/// contradict it: see [`damage::is_outvoted`].
 #[derive(Default)]
 pub struct RollBack {
     /// The machine, its node id, and its count of starts.
@@ -84,7 +84,7 @@ impl Fault for RollBack {
             return;
         }
         let downtime = context.random.random_range(1..3000);
-        if !was_down || !damage::is_dispensable(context, node) {
+        if !was_down || !damage::is_outvoted(context, node) {
             context.damage.clear(context.world, host);
             return context.world.machine(host).resume();
         }

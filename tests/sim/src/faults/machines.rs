@@ -6,6 +6,7 @@ use vltava_metadata::ConfigTarget;
 use vltava_storage::MemoryStorage;
 
 use super::{Fault, FaultContext, Injection};
+use crate::clock::{self, Millis};
 use crate::healing;
 use crate::host::HostId;
 use crate::machine::{Machine, Role, Termination};
@@ -118,8 +119,8 @@ impl Fault for CloneMachine {
     }
 }
 
-/// A machine is snapshotted and restarted. Later the whole cluster stops, that machine last, and it comes back first
-/// with the snapshot. A snapshot of only the last seconds would be undetectable.
+/// A machine is snapshotted, and restarted in a third of the cases. Later the whole cluster stops, that machine last, and it
+/// comes back first with the snapshot. Without the restart, only the longer logs of the others reveal that.
 #[derive(Default)]
 pub struct RevertedDisk {
     snapshot: Option<Snapshot>,
@@ -130,6 +131,7 @@ struct Snapshot {
     contents: MemoryStorage,
     /// The end of its Raft log.
     last_index: Option<u64>,
+    revert_at: Millis,
 }
 
 impl Snapshot {
@@ -152,13 +154,21 @@ impl Fault for RevertedDisk {
         let host = pick_in_whole_cluster(context)?;
         let machine = context.world.machine(host);
         let last_index = machine.handles().controller.as_ref().and_then(|it| it.quorum().last_index);
-        self.snapshot = Some(Snapshot { host, contents: machine.disk.snapshot(context.random), last_index });
-        context.world.terminate(host, Termination::Kill, Some(1));
+        let contents = machine.disk.snapshot(context.random);
+        let revert_at = clock::now() + context.random.random_range(1..3000);
+        self.snapshot = Some(Snapshot { host, contents, last_index, revert_at });
+        if context.random.random_ratio(1, 3) {
+            context.world.terminate(host, Termination::Kill, Some(1));
+        }
         Some(Injection::one(host, ""))
     }
 
     fn tick(&mut self, context: &mut FaultContext<'_>) {
-        let is_due = |snapshot: &mut Snapshot| is_whole(context.world) && snapshot.is_outdated(context.world);
+        let is_due = |snapshot: &mut Snapshot| {
+            clock::now() >= snapshot.revert_at
+                && is_whole(context.world)
+                && snapshot.is_outdated(context.world)
+        };
         let Some(Snapshot { host, contents, .. }) = self.snapshot.take_if(is_due) else { return };
         let is_broker = context.world.machine(host).is_broker();
         for other in context.others(host) {

@@ -96,9 +96,13 @@ pub const BROKER_LEAVES: &str = "broker leaves";
 /// The fault after which a replica has an old state, as if it had been offline since then.
 pub const ROLLED_BACK: &str = "broker rolled back";
 
-/// The faults after which a broker lacks replicas that it had: others must have copies.
+/// The faults after which a broker lacks replicas that it had.
 pub const LOSE_REPLICAS: [&str; 6] =
     [BROKER_WIPED, ROLLED_BACK, BROKER_BIT_FLIPS, READ_ERRORS, BROKER_LEAVES, SEGMENT_LOST];
+
+/// The same without bit flips, after which the operator restores an only copy.
+pub const NEED_OTHER_COPIES: [&str; 5] =
+    [BROKER_WIPED, ROLLED_BACK, READ_ERRORS, BROKER_LEAVES, SEGMENT_LOST];
 
 pub const LOSE_METADATA: [&str; 2] = [CONTROLLER_REPLACED, CONTROLLER_BIT_FLIPS];
 

@@ -29,8 +29,6 @@ impl Fault for SegmentLoss {
         let mut partitions: Vec<_> =
             machine.handles().broker.as_ref()?.partitions().keys().copied().collect();
         partitions.shuffle(context.random);
-        let exempt = replica_files::awaiting_recovery_point(machine);
-        partitions.retain(|partition| !exempt.contains(partition));
         let segments_min = context.random.random_range(1..=2);
         let (partition, segments) = partitions.into_iter().find_map(|partition| {
             let mut segments = replica_files::segments(

@@ -264,6 +264,11 @@ impl Invariants {
         partitions::check_shutdown(self.images.newest(), node)
     }
 
+    /// Whether a replica is known to have all committed records of its partition on stable storage.
+    pub fn has_all_committed(&self, node: NodeId, partition: TopicPartition) -> bool {
+        self.replicas.has_all_committed(node, partition)
+    }
+
     /// A broker's disk was replaced: what the old one stored no longer counts.
     pub fn forget_disk(&mut self, node: NodeId) {
         self.replicas.forget_disk(node);

@@ -91,6 +91,32 @@ impl Replicas {
         }
     }
 
+    pub fn has_all_committed(&self, node: NodeId, partition: TopicPartition) -> bool {
+        let end = self.stored.get(&(node, partition)).map_or(Offset::ZERO, |stored| stored.view.durable_end);
+        end >= self.committed(partition)
+    }
+
+    fn committed(&self, partition: TopicPartition) -> Offset {
+        let exposed = self.exposed.get(&partition).map_or(Offset::ZERO, |(end, _)| *end);
+        exposed.max(self.client_watermarks.end(partition))
+    }
+
+    /// Whether a leader lacks committed records only because a fault took them from its disk, and can still hand over to
+    /// a replica that has them: it leads alone, and has appended nothing. Nothing that it can reach contradicts it yet.
+    fn awaits_longer_log(&self, observation: &Observation<'_>) -> bool {
+        let Observation { node, partition, view, image, disk_health, .. } = observation;
+        let committed = self.committed(*partition);
+        let has_lost_records =
+            *disk_health == DiskHealth::Damaged || self.lost.contains_key(&(*node, *partition));
+        has_lost_records
+            && view.log_end < committed
+            && matches!(view.role, Role::Leader { start, .. } if start == view.log_end)
+            && image.is_some_and(|image| {
+                let has_them = |other: &NodeId| self.has_all_committed(*other, *partition);
+                image.isr == [*node] && image.replicas.iter().filter(|other| *other != node).any(has_them)
+            })
+    }
+
     /// Checks a change to the newest committed image: a replica that joins an ISR has all committed records
     /// on stable storage.
     pub fn check_delta(&mut self, delta: &Delta) -> CheckResult {
@@ -128,7 +154,9 @@ impl Replicas {
         after: &PartitionImage,
     ) -> CheckResult {
         let Some((exposed, _)) = self.exposed.get(&partition) else { return Ok(()) };
-        for member in after.isr.iter().filter(|member| !before.isr.contains(member)) {
+        // A replica that is elected alone is checked as the leader.
+        let is_joining = |member: &&NodeId| !before.isr.contains(member) && after.isr != [**member];
+        for member in after.isr.iter().filter(is_joining) {
             let end = self.stored.get(&(*member, partition)).map(|stored| stored.view.durable_end);
             if end.is_some_and(|end| end < *exposed) {
                 return Err(format!(
@@ -176,6 +204,20 @@ impl Replicas {
                 continue;
             }
             let image = newest.partition(partition).map(|image| &**image);
+            let min_isr = image.map_or(0, |image| {
+                broker.topic_config(partition.topic).min_in_sync(image.effective_replica_count())
+            });
+            let observation = Observation {
+                process,
+                disk_health: DiskHealth::of(machine),
+                node,
+                partition,
+                view,
+                image,
+                min_isr,
+                min_racks: broker.topic_config(partition.topic).min_insync_racks as usize,
+                rack_of: |node| zones::node_rack(machine::Role::Broker(node.get())),
+            };
             if let Role::Leader { epoch, .. } = view.role {
                 partitions.check_leader(partition, epoch, node)?;
                 if before.is_none_or(|before| {
@@ -189,10 +231,10 @@ impl Replicas {
                     );
                     self.first_batches.insert((partition, base));
                 }
-                if image.is_some_and(|image| image.leader_epoch == epoch) {
-                    let exposed = self.exposed.get(&partition).map_or(Offset::ZERO, |(end, _)| *end);
-                    let committed =
-                        exposed.max(self.client_watermarks.end(partition)).max(view.high_watermark);
+                if self.awaits_longer_log(&observation) {
+                    self.reported_ends.forget(partition);
+                } else if image.is_some_and(|image| image.leader_epoch == epoch) {
+                    let committed = self.committed(partition).max(view.high_watermark);
                     let query = EndQuery {
                         topic: handle.shared().topic_name(),
                         partition,
@@ -202,20 +244,7 @@ impl Replicas {
                     self.reported_ends.observe(LeaderView { node, query, committed });
                 }
             }
-            let min_isr = image.map_or(0, |image| {
-                broker.topic_config(partition.topic).min_in_sync(image.effective_replica_count())
-            });
-            self.check_replica(&Observation {
-                process,
-                disk_health: DiskHealth::of(machine),
-                node,
-                partition,
-                view,
-                image,
-                min_isr,
-                min_racks: broker.topic_config(partition.topic).min_insync_racks as usize,
-                rack_of: |node| zones::node_rack(machine::Role::Broker(node.get())),
-            })?;
+            self.check_replica(&observation)?;
         }
         Ok(())
     }
@@ -340,7 +369,7 @@ impl Replicas {
         start: Offset,
     ) -> CheckResult {
         let Observation { node, partition, view, image, .. } = observation;
-        if image.is_none_or(|image| image.leader_epoch != epoch) {
+        if image.is_none_or(|image| image.leader_epoch != epoch) || self.awaits_longer_log(observation) {
             return Ok(());
         }
         let (exposed, exposed_in) = self.exposed.get(partition).copied().unwrap_or_default();

@@ -59,6 +59,10 @@ impl ReportedEnds {
         }
     }
 
+    pub fn forget(&self, partition: TopicPartition) {
+        self.leaders().remove(&partition);
+    }
+
     /// Asks leaders until the run is stopped.
     pub async fn check(self, run: Run) {
         let mut random = run.random("reported ends");

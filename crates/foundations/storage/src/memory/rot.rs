@@ -17,6 +17,8 @@ pub struct Rot {
     pub at: usize,
     /// The value of the byte since.
     pub byte: u8,
+    /// The bit, as a mask.
+    bits: u8,
 }
 
 impl MemoryStorage {
@@ -43,7 +45,17 @@ impl MemoryStorage {
         let bits = 1 << rng.random_range(0..8);
         let byte = durable.get(at)? ^ bits;
         state.disk.rot(inode, at, bits);
-        Some(Rot { path, at, byte })
+        Some(Rot { path, at, byte, bits })
+    }
+
+    /// Flips the bit back, as restoring the file does.
+    ///
+    /// # Panics
+    /// If the file is gone.
+    pub fn undo(&self, rot: &Rot) {
+        let mut state = self.state();
+        let inode = state.disk.resolve_file(&rot.path).expect("the file exists");
+        state.disk.rot(inode, rot.at, rot.bits);
     }
 
     /// Whether the flipped bit is still there.
