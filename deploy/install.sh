@@ -185,8 +185,6 @@ log.dirs = ["$data_dir/data"]
 controller.quorum.voters = [$list]
 listeners = ["KAFKA://0.0.0.0:9092", "GRPC://0.0.0.0:7092", "CONTROLLER://0.0.0.0:7093", "HTTP://0.0.0.0:8092"]
 advertised.listeners = ["KAFKA://$host:9092", "GRPC://$host:7092", "CONTROLLER://$host:7093"]
-default.replication.factor = $((${#voter_list[@]} < 3 ? ${#voter_list[@]} : 3))
-min.insync.replicas = $((${#voter_list[@]} < 2 ? 1 : 2))
 # For the console at port 8092 (docs/operating/console.md):
 # console.enable = true
 CONFIG

@@ -1,6 +1,6 @@
 //! Tasks that the active controller starts by itself: fences overdue brokers, returns leaderships to the
-//! preferred replicas, completes unfinished changes of voters, corrects the controllers' addresses. Changes
-//! of the metadata go through the queue.
+//! preferred replicas, adds replicas to growing partitions, completes unfinished changes of voters, corrects the
+//! controllers' addresses. Changes of the metadata go through the queue.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +46,7 @@ pub(crate) async fn run(queue: Queue, members: Members, timing: Timing) {
                     () = fence_and_rebalance(&queue, &active_term, &timing) => Ok(()),
                     () = crate::healing::run(&queue, &active_term, &timing) => Ok(()),
                     () = succession::run(&members, &queue, &active_term, &timing) => Ok(()),
+                    () = grow_replicas(&queue, &timing) => Ok(()),
                     () = run_clock(&active_term) => Ok(()),
                     () = probe_expected_brokers(&active_term) => Ok(()),
                     () = correct_addresses(&members) => Ok(()),
@@ -64,6 +65,20 @@ async fn correct_addresses(members: &Members) {
     loop {
         members.correct_addresses().await;
         vltava_threads::next_tick(PAUSE_MAX).await;
+    }
+}
+
+async fn grow_replicas(queue: &Queue, timing: &Timing) {
+    let mut settled_at = None;
+    loop {
+        vltava_threads::next_tick(PAUSE_MAX).await;
+        let image = timing.image();
+        // A small cluster can have many growing partitions for good, and only a metadata change lets one grow.
+        if settled_at == Some(image.offset()) || image.partitions_ready_to_grow().next().is_none() {
+            settled_at = Some(image.offset());
+        } else if let Err(error) = queue.decide(|view| Ok(decide::grow_replicas::decide(view))).await {
+            tracing::info!(%error, "topics could not be given replicas on the new brokers yet");
+        }
     }
 }
 

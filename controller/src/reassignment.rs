@@ -107,6 +107,7 @@ pub fn complete(partition: &mut PartitionImage) {
     partition.isr.retain(|node| target.contains(node));
     partition.emptied.retain(|node| target.contains(node));
     partition.damaged.retain(|damaged| target.contains(&damaged.node));
+    partition.is_growing &= target.len() < PartitionImage::DEFAULT_REPLICAS as usize;
     partition.replicas = target;
     partition.repair = None;
     for set in

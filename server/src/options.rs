@@ -93,7 +93,6 @@ fn settings(config: &Config) -> ControllerSettings {
         feed_bytes: usize::try_from(feed_bytes).unwrap_or(usize::MAX),
         decisions: decide::Settings {
             file: config.shared.clone(),
-            is_native_config: !config.is_translated,
             can_delete_topics: config.can_delete_topics,
             ..decide::Settings::default()
         },

@@ -43,7 +43,7 @@ pub fn decide(
     if level >= Level::SELF_HEALING {
         records.push(record::healing(HealingRecord {
             is_on_by_default: true,
-            is_replicated_by_default: view.settings.is_native_config && level >= Level::REPLICATED_BY_DEFAULT,
+            is_replicated_by_default: level >= Level::REPLICATED_BY_DEFAULT,
             ..HealingRecord::default()
         }));
     }

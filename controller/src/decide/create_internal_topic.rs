@@ -3,14 +3,14 @@
 //!
 //! The schema registry's topic is created in the same way, but is an ordinary topic, so that mirrors copy it.
 
-use vltava_metadata::{PartitionImage, TopicImage, record};
+use vltava_metadata::TopicImage;
 use vltava_model::{BrokerEpoch, ErrorCode, Level, NodeId, schema_registry, topic_name};
 use vltava_proto::v1::{CreateInternalTopicRequest, CreateInternalTopicResponse, MetadataRecord, NewTopic};
 
-use super::create_topics::{only_directory, placement};
+use super::create_topics::placement;
+use super::grow_replicas::add_replicas;
 use super::topic_rules::TopicRules;
 use super::{Decision, Refusal, View, create_topics};
-use crate::reassignment;
 
 /// Creates the topic, or adds missing replicas: brokers ask without checking first.
 ///
@@ -39,7 +39,7 @@ pub fn decide(
     }
     let records = match view.image.topic_named(name) {
         Some(topic) if topic.is_internal || view.image.schema_registry_owner(topic).is_some() => {
-            add_replicas(view, topic, request.replication_factor)
+            add_missing_replicas(view, topic, request.replication_factor)
         }
         Some(_) => {
             let what = format!(
@@ -70,30 +70,10 @@ pub fn decide(
     Ok(decision)
 }
 
-/// The changes that give each partition `wanted` replicas on registered brokers, or one on each that is not
-/// cordoned. The new replicas do not count until they are in sync.
-fn add_replicas(view: &View, topic: &TopicImage, wanted: u32) -> Vec<MetadataRecord> {
+fn add_missing_replicas(view: &View, topic: &TopicImage, wanted: u32) -> Vec<MetadataRecord> {
     if !view.image.lacks_replicas(topic, wanted) {
         return Vec::new();
     }
-    let mut placement = placement(view, &mut view.random());
-    // Places as if the topic were new, so that a topic created on the first broker ends up led by all
-    // brokers.
-    placement.begin_topic([]);
-    let rules = TopicRules::of(view, topic).elections();
-    placement.prefer(rules.preferred_racks);
-    let add = |(index, before): (_, &std::sync::Arc<PartitionImage>)| {
-        let current: Vec<NodeId> = before.target().collect();
-        let mut target = placement.add(&current, wanted as usize);
-        if target == current {
-            return None;
-        }
-        // A reassignment must not wait for a broker that left for good.
-        target.retain(|node| view.image.broker(*node).is_some());
-        let may_lead = |node: NodeId| view.may_lead(node, before);
-        let reassigned = reassignment::towards(before, &target, |node| only_directory(view, node));
-        let after = view.change(before, rules, &may_lead).reassigned(reassigned).build()?;
-        Some(record::partition(topic.topic_partition(index), &after))
-    };
-    topic.partitions().filter_map(add).collect()
+    let indexes = topic.partitions().map(|(index, _)| index);
+    add_replicas(view, &mut placement(view, &mut view.random()), topic, indexes, wanted)
 }

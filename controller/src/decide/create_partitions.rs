@@ -1,6 +1,6 @@
 //! Adds partitions to a topic. Existing records stay where their keys put them, as in Kafka.
 
-use vltava_metadata::record;
+use vltava_metadata::{PartitionImage, record};
 use vltava_model::{ErrorCode, PartitionIndex};
 use vltava_proto::v1::{CreatePartitionsRequest, CreatePartitionsResponse};
 
@@ -70,11 +70,13 @@ pub(super) fn add(
     };
     rack_rules::check_new_partitions(view, rules, &assignments, !request.assignments.is_empty())?;
     let racks = (!request.assignments.is_empty()).then(|| rack_rules::available_racks(view));
+    let is_growing = topic.is_growing();
     let mut records = Vec::new();
     if !request.validate_only {
         for (index, replicas) in (before..).zip(&assignments) {
             let of = topic.topic_partition(PartitionIndex::new(index));
-            records.push(record::partition(of, &new_partition(view, rules, replicas, racks.as_ref())));
+            let placed = new_partition(view, rules, replicas, racks.as_ref());
+            records.push(record::partition(of, &PartitionImage { is_growing, ..placed }));
         }
     }
     let mut decision = Decision { records, response: CreatePartitionsResponse::default() };

@@ -7,10 +7,10 @@ mod names;
 
 use std::collections::BTreeMap;
 
-use vltava_metadata::{ConfigTarget, record};
-use vltava_model::configs::table::DELIVER_TO;
+use vltava_metadata::{ConfigTarget, PartitionImage, record};
+use vltava_model::configs::table::{DEFAULT_REPLICATION_FACTOR, DELIVER_TO};
 use vltava_model::configs::{self, ConfigScope};
-use vltava_model::{ErrorCode, NodeId, PartitionIndex, TopicId, TopicPartition, topic_name};
+use vltava_model::{ErrorCode, Level, NodeId, PartitionIndex, TopicId, TopicPartition, topic_name};
 use vltava_proto::v1::{CreateTopicsRequest, CreateTopicsResponse, CreatedTopic, MetadataRecord, NewTopic};
 
 use rand::RngExt;
@@ -144,11 +144,15 @@ impl<'a> TopicCreator<'a> {
         let id = requested_id.filter(|id| self.is_free(*id)).unwrap_or_else(|| self.fresh_id());
         let min_insync_replicas = Some(rules.min_insync_replicas);
         let racks = (!new_topic.assignments.is_empty()).then(|| rack_rules::available_racks(self.view));
+        let is_growing = self.takes_builtin_default(new_topic)
+            && assignments.iter().any(|replicas| replicas.len() < PartitionImage::DEFAULT_REPLICAS as usize)
+            && self.view.image.level() >= Level::REPLICA_GROWTH;
         let mut records: Vec<_> = (0..)
             .map(|index| TopicPartition::new(id, PartitionIndex::new(index)))
             .zip(&assignments)
             .map(|(of, replicas)| {
-                record::partition(of, &new_partition(self.view, rules, replicas, racks.as_ref()))
+                let placed = new_partition(self.view, rules, replicas, racks.as_ref());
+                record::partition(of, &PartitionImage { is_growing, ..placed })
             })
             .collect();
         records.push(record::topic_of_kind(id, &new_topic.name, internal));
@@ -166,6 +170,13 @@ impl<'a> TopicCreator<'a> {
             min_insync_replicas,
         };
         Ok(TopicCreation { records, response })
+    }
+
+    /// Whether neither the request nor the cluster's configs choose the replication factor.
+    fn takes_builtin_default(&self, new_topic: &NewTopic) -> bool {
+        new_topic.replication_factor == 0
+            && new_topic.assignments.is_empty()
+            && !self.view.is_configured(DEFAULT_REPLICATION_FACTOR.name())
     }
 
     /// Lets the controller choose the brokers.

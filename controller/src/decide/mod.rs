@@ -56,6 +56,7 @@ pub mod expire_deleted_topics;
 pub mod failed_directories;
 pub mod fence_broker;
 pub mod finalize_upgrade;
+pub mod grow_replicas;
 pub mod heal;
 pub mod heartbeat;
 pub mod list_reassignments;

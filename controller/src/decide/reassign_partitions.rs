@@ -209,6 +209,8 @@ impl<'a> Reassigner<'a> {
             rack_rules::check_reassignment(view, rules, image, &target)?;
         }
         let mut reassigned = reassignment::towards(image, &target, |node| only_directory(view, node));
+        // Growth would undo an administrator's choice of fewer replicas at once, such as the cancellation of its copy.
+        reassigned.is_growing &= target.len() >= image.target().count();
         // A cancellation, or a mere reordering as by a drain, does not choose the partition's brokers.
         let has_other_brokers = BTreeSet::from_iter(image.target()) != target.iter().copied().collect();
         let adopts_repair = image.repair.is_some() && image.target().eq(target.iter().copied());

@@ -22,8 +22,6 @@ pub struct Settings {
     /// The defaults of topics and of the cluster that the config file sets, by the names that they have on
     /// brokers.
     pub file: BTreeMap<String, String>,
-    /// Whether that file was written for this product. One that was written for Kafka keeps Kafka's defaults.
-    pub is_native_config: bool,
     /// `delete.topic.enable`.
     pub can_delete_topics: bool,
     /// How many partitions one request may create.
@@ -38,7 +36,6 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             file: BTreeMap::new(),
-            is_native_config: false,
             can_delete_topics: true,
             max_partitions_per_request: 10_000,
             max_leader_moves: 1_000,
@@ -80,6 +77,12 @@ impl View<'_> {
         self.image
             .cluster_config(&|name| self.settings.in_file(name).or(self.image.own_default(name)))
             .unwrap_or_default()
+    }
+
+    /// Whether a config of the cluster is set, dynamically or in the file.
+    pub(super) fn is_configured(&self, name: &str) -> bool {
+        self.image.configs().value(&ConfigTarget::Cluster, name).is_some()
+            || self.settings.in_file(name).is_some()
     }
 
     /// A partition by name.

@@ -550,3 +550,24 @@ fn a_reverted_voter_waits_for_the_others_and_then_gets_a_new_vote() {
     wait_healthy(&mut cluster);
     assert_eq!(consume(&cluster, TOPIC), records);
 }
+
+#[test]
+fn a_topic_of_the_first_broker_survives_its_disk_once_others_have_joined() {
+    let nodes = vec![Role::Controller, Role::Broker, Role::Broker, Role::Broker];
+    let mut cluster = Cluster::prepare(ClusterOptions { nodes, ..ClusterOptions::default() });
+    cluster.spawn(1);
+    cluster.spawn(2);
+    cluster.wait_ready_node(2);
+    cluster.cli(&["topics", "create", TOPIC]).ok();
+    let records = produce(&cluster, TOPIC, "a");
+
+    cluster.spawn(3);
+    cluster.spawn(4);
+    cluster.wait_ready();
+    cluster.wait_partition(TOPIC, 0, "three replicas in sync", |it| {
+        (it["isr"].as_array()?.len() == 3).then_some(())
+    });
+    boot_without_volume(&mut cluster, 2);
+    wait_healthy(&mut cluster);
+    assert_eq!(consume(&cluster, TOPIC), records);
+}

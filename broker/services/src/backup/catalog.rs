@@ -158,7 +158,7 @@ async fn describe(schedules: &Schedules, image: &Image, topic: &TopicImage) -> R
     Ok(CatalogTopic {
         name: topic.name.to_string(),
         topic_id: topic.id.to_wire(),
-        replication_factor: topic.replication_factor(),
+        replication_factor: topic.inheritable_replication_factor(),
         defaults: deleting_configs(&config).filter(|(name, _)| !configs.contains_key(name)).collect(),
         configs,
         is_cleaned: config.cleanup.compact || config.delivery.is_some(),

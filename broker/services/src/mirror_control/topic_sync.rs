@@ -62,7 +62,7 @@ pub(super) struct TopicSync<'a> {
 pub(super) fn local_settings(image: &Image, name: &str) -> Option<LocalSettings> {
     let topic = image.topic_named(name)?;
     Some(LocalSettings::new(
-        topic.replication_factor(),
+        topic.inheritable_replication_factor(),
         image.configs().of(&ConfigTarget::Topic(topic.name.clone())),
     ))
 }

@@ -114,7 +114,7 @@ impl TieredReplica {
         let target = ConfigTarget::Topic(topic.name.clone());
         Some(TopicInfo {
             name: topic.name.to_string(),
-            replication_factor: topic.replication_factor(),
+            replication_factor: topic.inheritable_replication_factor(),
             configs: image
                 .configs()
                 .of(&target)

@@ -83,6 +83,7 @@ struct Partition {
     elr: Vec<u32>,
     repair: Option<&'static str>,
     pinned_racks: bool,
+    growing: bool,
 }
 
 #[derive(Serialize)]
@@ -160,6 +161,7 @@ fn view_topic(topic: &vltava_metadata::TopicImage) -> Topic {
         elr: ids(&partition.elr),
         repair: partition.repair.map(kind_name),
         pinned_racks: partition.has_pinned_racks,
+        growing: partition.is_growing,
     });
     Topic { name: topic.name.to_string(), topic_id: topic.id.to_string(), partitions: partitions.collect() }
 }
@@ -250,6 +252,7 @@ impl ImageView {
             "elr",
             "repair",
             "pinned racks",
+            "growing",
         ]);
         for topic in &self.topics {
             for partition in &topic.partitions {
@@ -264,6 +267,7 @@ impl ImageView {
                     numbers(&partition.elr),
                     or_dash(partition.repair),
                     or_dash(partition.pinned_racks.then_some("yes")),
+                    or_dash(partition.growing.then_some("yes")),
                 ]);
             }
         }

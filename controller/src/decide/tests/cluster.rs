@@ -36,13 +36,9 @@ impl Cluster {
 
     /// A formed cluster at a feature level.
     pub(super) fn at(level: Level) -> Self {
-        Self::with_settings(level, Settings::default())
-    }
-
-    pub(super) fn with_settings(level: Level, settings: Settings) -> Self {
         let mut cluster = Self {
             image: Image::empty(),
-            settings,
+            settings: Settings::default(),
             liveness: Liveness::default(),
             now: Duration::ZERO,
             seed: Cell::new(1),

@@ -111,28 +111,6 @@ fn counts_that_are_left_out_come_from_the_configs() {
 }
 
 #[test]
-fn only_a_new_native_cluster_with_three_brokers_defaults_to_three_replicas() {
-    use vltava_model::Level;
-    let factor = |cluster: &Cluster| {
-        let decision = create_topics::decide(&cluster.view(), &create(vec![placed("t", 0, 0)])).unwrap();
-        decision.response.topics[0].replication_factor
-    };
-    for (level, is_native_config, expected) in
-        [(Level::HIGHEST, true, 3), (Level::HIGHEST, false, 1), (Level::SELF_HEALING, true, 1)]
-    {
-        let mut cluster = Cluster::with_settings(level, Settings { is_native_config, ..Settings::default() });
-        cluster.start(1, 1);
-        cluster.start(2, 1);
-        assert_eq!(factor(&cluster), 1);
-        cluster.start(3, 1);
-        cluster.fence(3);
-        assert_eq!(factor(&cluster), expected);
-        cluster.settings.file.insert("default.replication.factor".to_owned(), "2".to_owned());
-        assert_eq!(factor(&cluster), 2);
-    }
-}
-
-#[test]
 fn assignments_are_checked() {
     let mut cluster = Cluster::of(&[1, 2, 3]);
     cluster.fence(3);

@@ -258,13 +258,22 @@ impl Image {
     /// Whether a partition of the topic has, or will have, fewer than `wanted` replicas on registered
     /// brokers, and another broker could be given one.
     pub fn lacks_replicas(&self, topic: &TopicImage, wanted: u32) -> bool {
-        let is_registered = |node: &NodeId| self.broker(*node).is_some();
-        let has_spare_broker = |partition: &PartitionImage| {
-            let has = |node: NodeId| partition.target().any(|holder| holder == node);
-            self.brokers().any(|broker| !has(broker.node_id) && !self.is_cordoned(broker.node_id))
-        };
-        topic.partitions().any(|(_, partition)| {
-            partition.target().filter(is_registered).count() < wanted as usize && has_spare_broker(partition)
+        topic.partitions().any(|(_, partition)| self.partition_lacks_replicas(partition, wanted))
+    }
+
+    fn partition_lacks_replicas(&self, partition: &PartitionImage, wanted: u32) -> bool {
+        let is_spare =
+            |node: NodeId| partition.target().all(|holder| holder != node) && !self.is_cordoned(node);
+        partition.target().filter(|node| self.broker(*node).is_some()).count() < wanted as usize
+            && self.brokers().any(|broker| is_spare(broker.node_id))
+    }
+
+    /// The growing partitions that another broker could be given a replica of, topic by topic.
+    pub fn partitions_ready_to_grow(&self) -> impl Iterator<Item = TopicPartition> {
+        self.topics.live.index().growing().filter(|of| {
+            self.partition(*of).is_some_and(|partition| {
+                self.partition_lacks_replicas(partition, PartitionImage::DEFAULT_REPLICAS)
+            })
         })
     }
 

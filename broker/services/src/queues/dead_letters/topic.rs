@@ -40,7 +40,7 @@ pub async fn create(
         // The source's limit can be raised later, and the group can read other topics.
         (MAX_MESSAGE_BYTES.name().to_owned(), MAX_BATCH_BYTES.to_string()),
     ]);
-    let replication_factor = source.replication_factor();
+    let replication_factor = source.inheritable_replication_factor();
     let topic = NewTopic {
         name: name.to_owned(),
         partition_count,

@@ -251,8 +251,8 @@ keys! {
     NUM_PARTITIONS = cluster("num.partitions", integer(1, 100_000), "1", "6",
         "The default number of partitions of a new topic.");
     DEFAULT_REPLICATION_FACTOR = cluster("default.replication.factor", integer(1, 32_767), "1", "3",
-        "The default replication factor of a new topic. In a cluster that was created from a TOML config at feature level 6 or higher, \
-         the default is 3 while at least three brokers are registered and not being decommissioned.");
+        "The default replication factor of a new topic. Unless it is set, a topic gets a replica on each of up to three brokers that \
+         are registered and not being decommissioned. From feature level 7, a topic that got fewer gains the others when brokers join.");
     AUTO_CREATE_TOPICS_ENABLE = cluster("auto.create.topics.enable", ConfigKind::Boolean, "true", "false",
         "Whether a topic is created when a client of a Kafka listener first requests it. For gRPC clients \
          an unknown name is an error.");

@@ -9,7 +9,7 @@ use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{Level, NodeId};
 use vltava_proto::v1::{self, BrokerRecord, HealingRecord};
 
-use super::{BrokerState, ConfigTarget, Image};
+use super::{BrokerState, ConfigTarget, Image, PartitionImage};
 use crate::error::RecordError;
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -38,12 +38,13 @@ impl Image {
         &self.healing.0
     }
 
-    /// This cluster's default of a config, if it differs from the table's, which is that of upgraded clusters.
+    /// This cluster's default of a config, if it depends on its brokers or on the release that formed it.
     pub fn own_default(&self, name: &str) -> Option<&'static str> {
-        if name == DEFAULT_REPLICATION_FACTOR.name() && self.healing().is_replicated_by_default {
+        if name == DEFAULT_REPLICATION_FACTOR.name() {
+            const FACTORS: [&str; PartitionImage::DEFAULT_REPLICAS as usize] = ["1", "2", "3"];
             // A stopped broker counts, so that a topic that is created during a restart is replicated too.
             let usable = self.brokers().filter(|broker| !self.is_cordoned(broker.node_id));
-            return (usable.take(3).count() == 3).then_some("3");
+            return FACTORS.into_iter().zip(usable).map(|(factor, _)| factor).last();
         }
         (self.healing().is_on_by_default && name == SELF_HEALING_MODE.name())
             .then_some(HealingMode::On.name())

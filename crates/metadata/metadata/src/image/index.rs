@@ -15,6 +15,7 @@ pub struct ReplicaIndex {
     leaderless: OrdSet<TopicPartition>,
     /// Partitions with a reassignment in progress.
     reassigned: OrdSet<TopicPartition>,
+    growing: OrdSet<TopicPartition>,
 }
 
 impl ReplicaIndex {
@@ -57,6 +58,11 @@ impl ReplicaIndex {
         self.reassigned.iter().copied()
     }
 
+    /// Partitions that gain replicas as brokers join.
+    pub fn growing(&self) -> impl Iterator<Item = TopicPartition> {
+        self.growing.iter().copied()
+    }
+
     pub(super) fn update(
         &mut self,
         of: TopicPartition,
@@ -84,6 +90,12 @@ impl ReplicaIndex {
             }
         }
         mark(&mut self.leaderless, of, before.is_some_and(is_leaderless), after.is_some_and(is_leaderless));
+        mark(
+            &mut self.growing,
+            of,
+            before.is_some_and(|it| it.is_growing),
+            after.is_some_and(|it| it.is_growing),
+        );
         mark(&mut self.displaced, of, before.is_some_and(is_displaced), after.is_some_and(is_displaced));
         mark(
             &mut self.reassigned,

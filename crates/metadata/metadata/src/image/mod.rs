@@ -191,6 +191,10 @@ impl Image {
                 if record.repair != 0 || record.has_pinned_racks {
                     self.check_healing_level()?;
                 }
+                if record.is_growing && level < Level::REPLICA_GROWTH {
+                    let what = "a partition that gains replicas";
+                    return Err(RecordError::TooEarly { what, needs: Level::REPLICA_GROWTH, level });
+                }
                 self.topics.replay_partition(record, source, level)
             }
             Record::Config(record) => {

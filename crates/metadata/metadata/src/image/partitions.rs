@@ -76,9 +76,14 @@ pub struct PartitionImage {
     pub unclean_epoch: Option<LeaderEpoch>,
     /// Empty while there is a leader.
     pub missing_directories: Vec<MissingDirectory>,
+    /// Whether it gains replicas as brokers join, until it has [`Self::DEFAULT_REPLICAS`].
+    pub is_growing: bool,
 }
 
 impl PartitionImage {
+    /// The replica count without a `default.replication.factor`, once there are that many brokers.
+    pub const DEFAULT_REPLICAS: u32 = 3;
+
     /// Whether a broker holds a replica.
     pub fn has_replica(&self, node: NodeId) -> bool {
         self.replicas.contains(&node)
@@ -157,6 +162,7 @@ impl PartitionImage {
             has_pinned_racks: self.has_pinned_racks,
             unclean_epoch: self.unclean_epoch.map(LeaderEpoch::get),
             missing_directories: self.missing_directories.iter().map(MissingDirectory::to_proto).collect(),
+            is_growing: self.is_growing,
         }
     }
 
@@ -183,6 +189,7 @@ impl PartitionImage {
             unclean_epoch: record.unclean_epoch.map(LeaderEpoch::new),
             missing_directories: (record.missing_directories.iter().map(MissingDirectory::from_proto))
                 .collect::<Result<_, _>>()?,
+            is_growing: record.is_growing,
         };
         match image.contradiction() {
             Some(why) => Err(RecordError::Partition { of: of.to_string(), why }),

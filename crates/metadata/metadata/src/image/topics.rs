@@ -60,6 +60,18 @@ impl TopicImage {
         })
     }
 
+    /// Whether it took the default replication factor, and still waits for the brokers to reach it.
+    pub fn is_growing(&self) -> bool {
+        self.partitions.front().is_some_and(|partition| partition.is_growing)
+            && self.replication_factor() < PartitionImage::DEFAULT_REPLICAS
+    }
+
+    /// The replication factor to request for a topic that is modelled on this one. For a growing topic that is 0, which
+    /// takes the default, because its present count would be fixed for good.
+    pub fn inheritable_replication_factor(&self) -> u32 {
+        if self.is_growing() { 0 } else { self.replication_factor() }
+    }
+
     pub fn topic_partition(&self, index: PartitionIndex) -> TopicPartition {
         TopicPartition::new(self.id, index)
     }

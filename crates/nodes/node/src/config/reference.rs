@@ -121,7 +121,7 @@ fn describe_dynamic_only(page: &mut String, target: &str, key: &ConfigKey) {
 fn describe(page: &mut String, property: &Property) {
     let default = match property.default {
         Fallback::Required => "none (required)".to_owned(),
-        Fallback::Value(text) => match default_of_new_clusters(property.name) {
+        Fallback::Value(text) => match cluster_dependent_default(property.name) {
             Some(new) => format!("{new}, otherwise `{}`", as_written(text)),
             None => format!("`{}`", as_written(text)),
         },
@@ -145,13 +145,11 @@ fn describe(page: &mut String, property: &Property) {
     }
 }
 
-/// The table has the defaults of upgraded clusters. The controller gives new clusters these instead.
-fn default_of_new_clusters(name: &str) -> Option<&'static str> {
+/// The defaults that the controller applies instead of the table's, depending on the cluster.
+fn cluster_dependent_default(name: &str) -> Option<&'static str> {
     match name {
         "self.healing.mode" => Some("`\"on\"` in a new cluster"),
-        "default.replication.factor" => {
-            Some("`3` in a new cluster with a TOML config and at least three brokers")
-        }
+        "default.replication.factor" => Some("`2` with two brokers, and `3` with more"),
         _ => None,
     }
 }

@@ -217,7 +217,10 @@ impl Inventory {
         config.set("controller.quorum.voters", voters.collect::<Vec<_>>());
         config.set("listeners", listeners);
         config.set("advertised.listeners", node.listeners(&node.host));
-        config.set("default.replication.factor", brokers);
+        // Without the property, the topics of a single broker gain replicas when others join.
+        if brokers > 1 {
+            config.set("default.replication.factor", brokers);
+        }
         config.set("min.insync.replicas", brokers.min(2));
         if let Some(rack) = &node.rack {
             config.set("broker.rack", rack.as_str());
@@ -281,7 +284,8 @@ mod tests {
         let inventory = parse(text).unwrap();
         let controller = inventory.config(&inventory.nodes[0], &Properties::default());
         assert_eq!(controller.list("advertised.listeners"), ["CONTROLLER://a:7093"]);
-        assert_eq!(controller.text("default.replication.factor").unwrap(), "1");
+        assert!(controller.text("default.replication.factor").is_none());
+        assert_eq!(controller.text("min.insync.replicas").unwrap(), "1");
         assert_eq!(inventory.servers(), "b:2");
         assert_eq!(inventory.nodes[1].names(), ["b", "public"]);
     }
