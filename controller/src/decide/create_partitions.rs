@@ -1,7 +1,7 @@
 //! Adds partitions to a topic. Existing records stay where their keys put them, as in Kafka.
 
 use vltava_metadata::{PartitionImage, record};
-use vltava_model::{ErrorCode, PartitionIndex};
+use vltava_model::{ErrorCode, LeaderEpoch, PartitionIndex};
 use vltava_proto::v1::{CreatePartitionsRequest, CreatePartitionsResponse};
 
 use super::create_topics::{check_assignments, new_partition, placement, refuse_placement};
@@ -19,13 +19,14 @@ pub fn decide(
     request: &CreatePartitionsRequest,
 ) -> Result<Decision<CreatePartitionsResponse>, Refusal> {
     mirror_rules::check_growth(view, &request.topic)?;
-    add(view, request)
+    add(view, request, view.image.used_epochs().first_unused(&request.topic))
 }
 
-/// Adds partitions, also to a mirrored topic.
+/// Adds partitions that start in `leader_epoch`, also to a mirrored topic.
 pub(super) fn add(
     view: &View,
     request: &CreatePartitionsRequest,
+    leader_epoch: LeaderEpoch,
 ) -> Result<Decision<CreatePartitionsResponse>, Refusal> {
     let topic =
         view.image.topic_named(&request.topic).ok_or_else(|| Refusal::unknown_topic(&request.topic))?;
@@ -76,7 +77,7 @@ pub(super) fn add(
         for (index, replicas) in (before..).zip(&assignments) {
             let of = topic.topic_partition(PartitionIndex::new(index));
             let placed = new_partition(view, rules, replicas, racks.as_ref());
-            records.push(record::partition(of, &PartitionImage { is_growing, ..placed }));
+            records.push(record::partition(of, &PartitionImage { leader_epoch, is_growing, ..placed }));
         }
     }
     let mut decision = Decision { records, response: CreatePartitionsResponse::default() };

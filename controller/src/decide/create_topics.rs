@@ -8,9 +8,11 @@ mod names;
 use std::collections::BTreeMap;
 
 use vltava_metadata::{ConfigTarget, PartitionImage, record};
-use vltava_model::configs::table::{DEFAULT_REPLICATION_FACTOR, DELIVER_TO};
+use vltava_model::configs::table::{DEFAULT_REPLICATION_FACTOR, DELIVER_TO, RESTORE_IN_PROGRESS};
 use vltava_model::configs::{self, ConfigScope};
-use vltava_model::{ErrorCode, Level, NodeId, PartitionIndex, TopicId, TopicPartition, topic_name};
+use vltava_model::{
+    ErrorCode, LeaderEpoch, Level, NodeId, PartitionIndex, TopicId, TopicPartition, topic_name,
+};
 use vltava_proto::v1::{CreateTopicsRequest, CreateTopicsResponse, CreatedTopic, MetadataRecord, NewTopic};
 
 use rand::RngExt;
@@ -92,6 +94,7 @@ pub(super) struct TopicCreator<'a> {
     targets: BTreeMap<String, String>,
     partitions_left: u32,
     random: StdRng,
+    is_for_mirror: bool,
 }
 
 pub(super) struct TopicCreation {
@@ -107,9 +110,14 @@ impl<'a> TopicCreator<'a> {
             names: TopicNames::of(view.image, topics.iter().map(|topic| topic.name.as_str())),
             targets: BTreeMap::new(),
             partitions_left: view.settings.max_partitions_per_request,
+            is_for_mirror: false,
             random,
             view,
         }
+    }
+
+    pub fn for_mirror(view: &'a View<'a>, topics: &[NewTopic]) -> Self {
+        Self { is_for_mirror: true, ..Self::new(view, topics) }
     }
 
     pub fn create(
@@ -147,12 +155,18 @@ impl<'a> TopicCreator<'a> {
         let is_growing = self.takes_builtin_default(new_topic)
             && assignments.iter().any(|replicas| replicas.len() < PartitionImage::DEFAULT_REPLICAS as usize)
             && self.view.image.level() >= Level::REPLICA_GROWTH;
+        // A consumer that moves to a copy would take higher epochs than its source's for a truncation. A copy accepts
+        // writes only after its takeover, which raises the epochs.
+        let leader_epoch = match self.is_for_mirror || own(RESTORE_IN_PROGRESS.name()).is_some() {
+            true => LeaderEpoch::ZERO,
+            false => self.view.image.used_epochs().first_unused(&new_topic.name),
+        };
         let mut records: Vec<_> = (0..)
             .map(|index| TopicPartition::new(id, PartitionIndex::new(index)))
             .zip(&assignments)
             .map(|(of, replicas)| {
                 let placed = new_partition(self.view, rules, replicas, racks.as_ref());
-                record::partition(of, &PartitionImage { is_growing, ..placed })
+                record::partition(of, &PartitionImage { leader_epoch, is_growing, ..placed })
             })
             .collect();
         records.push(record::topic_of_kind(id, &new_topic.name, internal));

@@ -19,7 +19,7 @@ const EPOCH_MAX: i64 = 2_000_000_000;
 
 pub(super) fn leader_epochs(view: &View, topic: &TopicImage) -> Vec<MetadataRecord> {
     if view.image.level() < Level::EPOCH_JUMPS {
-        return new_leader_epochs(topic);
+        return new_leader_epochs(topic, LeaderEpoch::ZERO);
     }
     let epoch = epoch_at(view.wall_ms);
     let raised = topic.partitions().map(|(index, before)| {

@@ -16,6 +16,7 @@ mod mirrors;
 mod racks;
 mod reachability;
 mod reassignments;
+mod recreated_topics;
 mod replica_growth;
 mod scale;
 mod simulation;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vltava_metadata::{Deletion, FormerName, PartitionImage, TopicImage, record};
-use vltava_model::{ErrorCode, Level, TopicId};
+use vltava_model::{ErrorCode, LeaderEpoch, Level, TopicId};
 use vltava_proto::v1::{MetadataRecord, UndeleteTopicRequest, UndeleteTopicResponse};
 
 use super::create_topics::check_name;
@@ -54,26 +54,34 @@ pub fn decide(
         former_names.push(FormerName { name: topic.name.clone(), until_ms: deletion.time_ms });
     }
     let newest = &former_names[former_names.len().saturating_sub(FORMER_NAMES_MAX)..];
-    let mut records = new_leader_epochs(topic);
+    let used = view.image.used_epochs();
+    // Clients may remember the epochs of another topic that has had the name.
+    let lowest = match used.deleted_at(name) == Some(deletion.offset) {
+        true => LeaderEpoch::ZERO,
+        false => used.first_unused(name),
+    };
+    let mut records = new_leader_epochs(topic, lowest);
     records.push(record::topic_state(topic.id, name, None, newest));
     records.extend(mirror_rules::after_undeletion(view, topic, name));
     Ok(Decision { response: response(topic, records.len()), records })
 }
 
 /// Fences requests from before the deletion. A producer has given them up when it learned of it, and one that
-/// is still on its way would be appended after that producer's later records.
-pub(super) fn new_leader_epochs(topic: &TopicImage) -> Vec<MetadataRecord> {
+/// is still on its way would be appended after that producer's later records. No epoch stays below `lowest`.
+pub(super) fn new_leader_epochs(topic: &TopicImage, lowest: LeaderEpoch) -> Vec<MetadataRecord> {
     // The others get a new epoch with their next leader.
-    let led = topic.partitions().filter(|(_, partition)| partition.leader.is_some());
+    let due = topic
+        .partitions()
+        .filter(|(_, partition)| partition.leader.is_some() || partition.leader_epoch < lowest);
     let raise = |(index, before): (_, &Arc<PartitionImage>)| {
         let after = PartitionImage {
-            leader_epoch: before.leader_epoch.next(),
+            leader_epoch: before.leader_epoch.next().max(lowest),
             partition_epoch: before.partition_epoch.next(),
             ..PartitionImage::clone(before)
         };
         record::partition(topic.topic_partition(index), &after)
     };
-    led.map(raise).collect()
+    due.map(raise).collect()
 }
 
 /// The deleted topics of a name, the oldest first, or the one among them with the id unless that is empty.

@@ -143,6 +143,7 @@ impl ChangeCollector {
             | Record::ProducerIds(_)
             | Record::LoginSecret(_)
             | Record::Activation(_)
+            | Record::UsedEpochs(_)
             | Record::RemovedTopic(_)
             | Record::RemovalsConfirmed(_) => {}
         }

@@ -36,6 +36,8 @@ pub struct ImageView {
     healing: HealingRecordView,
     /// The ids of removed topics whose replicas some broker may still have.
     removed_topics: Vec<String>,
+    /// The highest leader epochs of deleted topics, by their names.
+    used_epochs: BTreeMap<String, u32>,
     /// The ids of the controllers' latest activations, by their metadata offsets.
     activations: BTreeMap<u64, String>,
 }
@@ -131,6 +133,7 @@ impl From<&Image> for ImageView {
                 .map(|it| (it.metadata_offset, format!("{:016x}", it.id)))
                 .collect(),
             removed_topics: image.removed_topics().iter().map(|(_, id)| id.to_string()).collect(),
+            used_epochs: image.used_epochs().to_records().map(|it| (it.name, it.leader_epoch)).collect(),
         }
     }
 }
@@ -223,6 +226,11 @@ impl ImageView {
         if !self.removed_topics.is_empty() {
             text.push_str(&format!("\nRemoved topics: {}\n", self.removed_topics.join(", ")));
         }
+        if !self.used_epochs.is_empty() {
+            let epochs: Vec<_> =
+                self.used_epochs.iter().map(|(name, epoch)| format!("{name}={epoch}")).collect();
+            text.push_str(&format!("\nLeader epochs of deleted topics: {}\n", epochs.join(", ")));
+        }
         text + &self.tiers.text() + &self.mirrors.text() + &self.healing.text()
     }
 
@@ -314,6 +322,7 @@ mod tests {
             Record::MirroredTopic(_) => "mirrored_topics",
             Record::Healing(_) => "healing",
             Record::RemovedTopic(_) | Record::RemovalsConfirmed(_) => "removed_topics",
+            Record::UsedEpochs(_) => "used_epochs",
             Record::Activation(_) => "activations",
             // Secrets are never printed.
             Record::LoginSecret(_) => return None,
@@ -340,6 +349,7 @@ mod tests {
         let healing = v1::HealingRecord { absences: vec![absence], ..Default::default() };
         let removed =
             v1::RemovedTopicRecord { topic_id: Bytes::from_static(&[0xcd; 16]), metadata_offset: 1 };
+        let used = v1::UsedEpochsRecord { name: "gone".into(), leader_epoch: 815, metadata_offset: 1 };
         let first =
             [record::level(Level::HIGHEST), MetadataRecord { record: Some(Record::Partition(partition)) }];
         let mut image = Image::empty().replayed(MetadataOffset::new(0), &first).unwrap();
@@ -351,6 +361,7 @@ mod tests {
             (Record::MirroredTopic(mirrored), "following"),
             (Record::Healing(healing), "4711"),
             (Record::RemovedTopic(removed), "cdcdcdcd"),
+            (Record::UsedEpochs(used), "815"),
         ] {
             let field = field_of(&record).unwrap();
             image = image.replayed(image.offset(), &[MetadataRecord { record: Some(record) }]).unwrap();

@@ -250,6 +250,7 @@ fn kind(record: &MetadataRecord) -> &'static str {
         Some(Record::Activation(_)) => "activation",
         Some(Record::RemovedTopic(_)) => "removed topic",
         Some(Record::RemovalsConfirmed(_)) => "removals confirmed",
+        Some(Record::UsedEpochs(_)) => "used epochs",
     }
 }
 

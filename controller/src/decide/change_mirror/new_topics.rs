@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use vltava_metadata::{Mirror, MirroredTopic, TopicImage, record};
-use vltava_model::{ErrorCode, Level, MirrorState, TopicId};
+use vltava_model::{ErrorCode, LeaderEpoch, Level, MirrorState, TopicId};
 use vltava_proto::v1::{
     self, CreatePartitionsRequest, CreatedTopic, MirroredTopicRecord, NewMirroredTopic, NewTopic,
 };
@@ -19,7 +19,7 @@ pub(super) fn create(
     requests: &[NewMirroredTopic],
 ) -> Decision<Vec<CreatedTopic>> {
     let topics: Vec<_> = requests.iter().map(|request| request.topic.clone().unwrap_or_default()).collect();
-    let mut creator = TopicCreator::new(view, &topics);
+    let mut creator = TopicCreator::for_mirror(view, &topics);
     let mut names = BTreeSet::new();
     let mut decision = Decision::unchanged(Vec::new());
     for (request, topic) in requests.iter().zip(&topics) {
@@ -118,5 +118,8 @@ fn grow(
         total_count: topic.partition_count,
         ..CreatePartitionsRequest::default()
     };
-    Ok(TopicCreation { records: create_partitions::add(view, &request)?.records, response })
+    Ok(TopicCreation {
+        records: create_partitions::add(view, &request, LeaderEpoch::ZERO)?.records,
+        response,
+    })
 }

@@ -101,6 +101,7 @@ impl TouchedKeys {
             | Record::MirrorRemoved(_)
             | Record::Healing(_)
             | Record::Activation(_)
+            | Record::UsedEpochs(_)
             | Record::RemovedTopic(_)
             | Record::RemovalsConfirmed(_) => {}
             Record::MirroredTopic(record) => self.topics.extend(TopicId::from_slice(&record.topic_id)),

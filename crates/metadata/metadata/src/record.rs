@@ -8,7 +8,7 @@ use vltava_proto::v1::{
     ActivationRecord, BrokerRemovedRecord, ClusterRecord, ConfigRecord, FeatureRecord, HealingRecord,
     LevelRecord, LoginSecretRecord, MetadataRecord, MirrorRemovedRecord, ProducerIdsRecord,
     RemovalsConfirmedRecord, RemovedTopicRecord, ScramRemovedRecord, TopicRecord, TopicRemovedRecord,
-    TopicStateRecord, metadata_record::Record,
+    TopicStateRecord, UsedEpochsRecord, metadata_record::Record,
 };
 
 use crate::access::{acl_to_proto, credential_to_proto, quota_to_proto};
@@ -71,6 +71,10 @@ pub fn removed_topic(id: TopicId, offset: MetadataOffset) -> MetadataRecord {
 /// All registered brokers have deleted the topics that were removed before `offset`.
 pub fn removals_confirmed(offset: MetadataOffset) -> MetadataRecord {
     wrap(Record::RemovalsConfirmed(RemovalsConfirmedRecord { metadata_offset: offset.get() }))
+}
+
+pub fn used_epochs(record: UsedEpochsRecord) -> MetadataRecord {
+    wrap(Record::UsedEpochs(record))
 }
 
 pub fn activation(record: ActivationRecord) -> MetadataRecord {

@@ -38,6 +38,14 @@ fn is_copy(image: &Image, partition: TopicPartition) -> bool {
         || target.is_some_and(|target| image.configs().value(&target, RESTORE_IN_PROGRESS.name()).is_some())
 }
 
+/// Whether the partition's topic was undeleted under a name that another topic has lost in the meantime.
+fn is_restored_to_used_name(delta: &Delta, partition: TopicPartition) -> bool {
+    let deletion = delta.before().stored_topic(partition.topic).and_then(|topic| topic.deletion.as_ref());
+    let restored = delta.after().topic(partition.topic);
+    let released_at = restored.and_then(|topic| delta.after().used_epochs().deleted_at(&topic.name));
+    deletion.zip(released_at).is_some_and(|(deletion, offset)| offset != deletion.offset)
+}
+
 #[derive(Default)]
 pub struct Partitions {
     leaders: BTreeMap<(TopicPartition, LeaderEpoch), Option<NodeId>>,
@@ -51,7 +59,8 @@ impl Partitions {
         for (partition, change) in delta.partitions() {
             if let Change::Changed { before, after } = change {
                 let is_takeover = is_copy(delta.before(), *partition) && !is_copy(delta.after(), *partition);
-                Self::check_transition(*partition, before, after, records, is_takeover)?;
+                let may_jump = is_takeover || is_restored_to_used_name(delta, *partition);
+                Self::check_transition(*partition, before, after, records, may_jump)?;
             }
             if let Some(after) = change.after() {
                 self.check_state(*partition, after)?;
@@ -91,7 +100,7 @@ impl Partitions {
         before: &PartitionImage,
         after: &PartitionImage,
         records: u64,
-        is_takeover: bool,
+        may_jump: bool,
     ) -> CheckResult {
         let raised = i64::from(after.partition_epoch.get()) - i64::from(before.partition_epoch.get());
         let elections = i64::from(after.leader_epoch.get()) - i64::from(before.leader_epoch.get());
@@ -102,8 +111,8 @@ impl Partitions {
                 "partition epoch: {partition} went from partition epoch {from} to {to} by {records} records"
             ));
         }
-        // A promotion or the end of a restore takes its epoch from the clock.
-        if elections < 0 || (elections > raised && !is_takeover) {
+        // A promotion or the end of a restore takes its epoch from the clock, and an undeletion from the name.
+        if elections < 0 || (elections > raised && !may_jump) {
             return Err(format!(
                 "one leader an epoch: {partition} went from leader epoch {} to {} while its partition epoch \
                  went from {from} to {to}",

@@ -20,11 +20,12 @@ mod producer_ids;
 mod removed_topics;
 mod tiers;
 mod topics;
+mod used_epochs;
 
 use std::sync::Arc;
 
 use vltava_model::configs::table::GROUPS_CLAIM;
-use vltava_model::{Level, MetadataOffset, TopicId};
+use vltava_model::{LeaderEpoch, Level, MetadataOffset, TopicId};
 use vltava_proto::v1::{MetadataRecord, TopicStateRecord, metadata_record::Record};
 
 use crate::delta::Delta;
@@ -46,6 +47,7 @@ pub use producer_ids::ProducerIdsImage;
 pub use removed_topics::RemovedTopics;
 pub use tiers::{RecordedStore, RecordedTier, TiersImage};
 pub use topics::{TopicImage, TopicSet, TopicsImage, UnfinishedTopic};
+pub use used_epochs::UsedEpochs;
 
 /// Whether records continue a log or rebuild a state from nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -71,6 +73,7 @@ vltava_model::send_and_sync! {
         pub(crate) mirrors: MirrorsImage,
         pub(crate) healing: healing::HealingImage,
         pub(crate) removed_topics: RemovedTopics,
+        pub(crate) used_epochs: UsedEpochs,
         pub(crate) activations: activations::Activations,
         /// Readers keep an index of it, and compare the pointer to see whether that is still valid.
         pub(crate) access: Arc<AccessImage>,
@@ -90,6 +93,10 @@ impl Image {
 
     pub fn removed_topics(&self) -> &RemovedTopics {
         &self.removed_topics
+    }
+
+    pub fn used_epochs(&self) -> &UsedEpochs {
+        &self.used_epochs
     }
 
     /// Applies records that follow at `base`, all or none: after an error the image is unchanged.
@@ -164,7 +171,7 @@ impl Image {
                 }
                 // The configs under the name of a deleted topic are another topic's.
                 if let Some(topic) = self.topics.replay_removed(record)?.filter(|topic| !topic.is_deleted()) {
-                    self.configs.forget(&ConfigTarget::Topic(topic.name.clone()));
+                    self.release_name(&topic);
                 }
                 Ok(())
             }
@@ -175,6 +182,20 @@ impl Image {
             }
             Record::RemovalsConfirmed(record) => {
                 self.removed_topics_mut()?.forget_before(MetadataOffset::new(record.metadata_offset));
+                Ok(())
+            }
+            Record::UsedEpochs(record) => {
+                let level = self.level();
+                if level < Level::RECREATED_TOPIC_EPOCHS {
+                    let what = "the leader epoch of a deleted topic";
+                    return Err(RecordError::TooEarly { what, needs: Level::RECREATED_TOPIC_EPOCHS, level });
+                }
+                let epoch = LeaderEpoch::new(record.leader_epoch);
+                self.used_epochs.insert(
+                    record.name.as_str().into(),
+                    epoch,
+                    MetadataOffset::new(record.metadata_offset),
+                );
                 Ok(())
             }
             Record::Activation(record) => self.replay_activation(record),
@@ -265,13 +286,23 @@ impl Image {
         }
         let Some(before) = self.topics.replay_state(record, source)? else { return Ok(()) };
         match &before.deletion {
-            None => self.configs.forget(&ConfigTarget::Topic(before.name.clone())),
+            None => self.release_name(&before),
             Some(deletion) if record.deletion.is_none() => {
                 self.configs.restore(ConfigTarget::Topic(record.name.as_str().into()), &deletion.configs);
             }
             Some(_) => {}
         }
         Ok(())
+    }
+
+    /// Prepares the name of a live topic that is being deleted for its next holder.
+    fn release_name(&mut self, topic: &TopicImage) {
+        self.configs.forget(&ConfigTarget::Topic(topic.name.clone()));
+        if self.level() >= Level::RECREATED_TOPIC_EPOCHS
+            && let Some(epoch) = topic.partitions().map(|(_, partition)| partition.leader_epoch).max()
+        {
+            self.used_epochs.insert(topic.name.clone(), epoch, self.offset);
+        }
     }
 
     fn removed_topics_mut(&mut self) -> Result<&mut RemovedTopics, RecordError> {

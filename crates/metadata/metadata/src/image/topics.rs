@@ -193,7 +193,7 @@ impl TopicSet {
             }
             None => {
                 self.index.update(of, None, Some(&after));
-                append(&mut topic.partitions, of, after, source)?;
+                append(&mut topic.partitions, of, after, source, level)?;
                 self.partition_count += 1;
             }
         }
@@ -354,22 +354,27 @@ impl TopicsImage {
         match self.stored(of.topic).map(|topic| topic.is_deleted()) {
             Some(false) => self.live.replay_partition(of, after, source, level),
             Some(true) => self.deleted.replay_partition(of, after, source, level),
-            None => append(&mut self.unfinished.entry(of.topic).or_default().partitions, of, after, source),
+            None => {
+                append(&mut self.unfinished.entry(of.topic).or_default().partitions, of, after, source, level)
+            }
         }
     }
 }
 
-/// Adds a new partition: the next number, in its first epochs unless it comes out of a snapshot.
+/// Adds a new partition: the next number, in its first epochs unless it comes out of a snapshot. Its leader epochs may
+/// continue those of a deleted topic.
 fn append(
     partitions: &mut Vector<Arc<PartitionImage>>,
     of: TopicPartition,
     image: PartitionImage,
     source: ReplaySource,
+    level: Level,
 ) -> Result<(), RecordError> {
     if usize::try_from(of.partition.get()).ok() != Some(partitions.len()) {
         return Err(RecordError::Missing(format!("the partition before {of}")));
     }
-    let first = image.partition_epoch == PartitionEpoch::ZERO && image.leader_epoch == LeaderEpoch::ZERO;
+    let first = image.partition_epoch == PartitionEpoch::ZERO
+        && (image.leader_epoch == LeaderEpoch::ZERO || level >= Level::RECREATED_TOPIC_EPOCHS);
     if source == ReplaySource::Log && !first {
         return Err(RecordError::Missing(format!("partition {of}, which a record changes")));
     }
