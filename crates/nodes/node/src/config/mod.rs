@@ -165,7 +165,8 @@ pub struct Config {
     pub topics: TopicConfig,
     /// Valid settings that are probably mistakes, to be logged at the start.
     pub warnings: Vec<String>,
-    /// Variables that describe another node than the file does. They prevent the start of a node without data.
+    /// Signs that this is not the node that was meant, such as variables that contradict the file. They prevent the start
+    /// of a node without data.
     pub identity_conflicts: Vec<ConfigError>,
     /// The values that were set, for [`Self::effective_properties`].
     explicit: BTreeMap<&'static str, ExplicitValue>,

@@ -133,6 +133,7 @@ impl KafkaSetup<'_> {
         values::rename(&mut draft);
         let mut has_inferred_quorum = false;
         let mut supplied_listeners = Vec::new();
+        let mut formation_conflict = None;
         let credentials = match topology::read(&mut draft, self) {
             Ok(topology) => {
                 has_inferred_quorum = topology.has_inferred_quorum;
@@ -140,6 +141,7 @@ impl KafkaSetup<'_> {
                 let credentials = node_security::supply(&mut draft, self, &topology);
                 topology.write(&mut draft);
                 supplied_listeners = topology.supplied_listeners;
+                formation_conflict = topology.formation_conflict;
                 credentials
             }
             Err(error) => {
@@ -155,7 +157,7 @@ impl KafkaSetup<'_> {
         let mut config = self.build(&properties)?;
         config.is_translated = true;
         // These refuse only a node without data.
-        config.identity_conflicts.extend(unfilled_log_dirs);
+        config.identity_conflicts.extend(unfilled_log_dirs.into_iter().chain(formation_conflict));
         if self.is_container {
             config.loopback_listeners = supplied_listeners;
             config.warnings.extend(images::unused_volumes(self, &config.storage));

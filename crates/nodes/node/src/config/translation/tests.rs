@@ -288,6 +288,18 @@ fn a_broker_with_zookeeper_starts_only_if_nothing_suggests_other_brokers() {
 }
 
 #[test]
+fn of_brokers_with_zookeeper_only_the_one_with_id_1_forms_a_cluster_alone() {
+    const BROKER: &str =
+        "zookeeper.connect=zk\noffsets.topic.replication.factor=1\nlisteners=PLAINTEXT://127.0.0.1:9092\n";
+    const VOTERS: &str = "controller.quorum.voters=0@127.0.0.1:6092";
+    let conflicts = |lines: &str| file(&format!("{BROKER}{lines}")).identity_conflicts;
+    assert!(conflicts("broker.id=1").is_empty());
+    let refusal = ConfigErrors(conflicts("broker.id=0")).to_string();
+    assert!(refusal.contains(&format!("if it is the only one, set {VOTERS}")), "{refusal}");
+    assert!(conflicts(&format!("broker.id=0\n{VOTERS}")).is_empty());
+}
+
+#[test]
 fn a_single_node_with_sasl_between_brokers_generates_its_certificates() {
     let text = format!(
         "{KRAFT}{SASL}authorizer.class.name=kafka.security.authorizer.AclAuthorizer\nsuper.users=User:admin"

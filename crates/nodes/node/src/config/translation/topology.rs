@@ -46,6 +46,8 @@ pub(super) struct Topology {
     voters: Vec<Voter>,
     /// Whether the setup names no controllers.
     pub has_inferred_quorum: bool,
+    /// Why the node may not form a new cluster alone. One that it has formed already still opens.
+    pub formation_conflict: Option<ConfigError>,
     /// The listeners of the translated node.
     pub endpoints: Vec<Endpoint>,
     /// Those of `GRPC` and `HTTP` that the setup does not name.
@@ -120,6 +122,7 @@ pub(super) fn read(draft: &mut Draft, setup: &KafkaSetup<'_>) -> Result<Topology
         name,
     };
     let has_inferred_quorum = voters.is_empty();
+    let mut formation_conflict = None;
     if roles.controller() {
         if has_inferred_quorum {
             let mut address = supplied(ListenerName::Controller).advertised;
@@ -127,7 +130,7 @@ pub(super) fn read(draft: &mut Draft, setup: &KafkaSetup<'_>) -> Result<Topology
                 address.host.clone_from(&setup.host_name);
             }
             address.port = own_controller.as_ref().map_or(address.port, |it| it.bound.port);
-            check_is_only_broker(draft, node_id, &address)?;
+            formation_conflict = check_is_only_broker(draft, node_id, &address)?;
             let host = own_controller.as_ref().map(|it| &it.bound).filter(|bound| !bound.is_wildcard());
             let address = Address::new(host.map_or("127.0.0.1", |bound| &bound.host), address.port);
             voters.push(Voter { id: node_id, address });
@@ -161,6 +164,7 @@ pub(super) fn read(draft: &mut Draft, setup: &KafkaSetup<'_>) -> Result<Topology
         roles,
         voters,
         has_inferred_quorum,
+        formation_conflict,
         endpoints,
         supplied_listeners,
         inter_broker,
@@ -388,7 +392,14 @@ fn inter_broker(draft: &Draft, endpoints: &[Endpoint]) -> Result<Endpoint, Confi
 
 /// A broker whose setup names no controllers becomes its own. Several would silently form separate clusters, so any
 /// sign of other brokers prevents the start.
-fn check_is_only_broker(draft: &mut Draft, node_id: NodeId, address: &Address) -> Result<(), ConfigError> {
+///
+/// Brokers 0 and 1 of one ZooKeeper cluster may show no such sign, so only broker 1 may form a cluster. The refusal of
+/// broker 0 is returned as a value, because it applies only to a node without data.
+fn check_is_only_broker(
+    draft: &mut Draft,
+    node_id: NodeId,
+    address: &Address,
+) -> Result<Option<ConfigError>, ConfigError> {
     const OFFSETS_FACTOR: &str = "offsets.topic.replication.factor";
     let has_zookeeper = draft.has(ZOOKEEPER);
     // Bitnami's image has defaults for a single node.
@@ -413,19 +424,24 @@ fn check_is_only_broker(draft: &mut Draft, node_id: NodeId, address: &Address) -
         "set {voters} to the same list of 1, 3 or 5 brokers on every broker, as in \
          {node_id}@{address},ID@HOST:{port},ID@HOST:{port}, and give new data directories to those that have started alone"
     );
-    let Some(sign) = sign else {
-        let warning = "no voters are set and ZooKeeper is not used, so this broker is a cluster of its own; if there are others,";
-        draft
-            .warnings
-            .extend((has_zookeeper || draft.has("process.roles")).then(|| format!("{warning} {advice}")));
-        return Ok(());
+    let refusal = |sign: &str| {
+        let (key, cause) =
+            if has_zookeeper { (ZOOKEEPER, "ZooKeeper is not used") } else { (VOTERS, "is missing") };
+        let problem = format!("{cause}, so this broker cannot find the others that it may have ({sign})");
+        draft.error(
+            key,
+            problem,
+            format!("{advice}; if it is the only one, set {voters}={node_id}@{address}"),
+        )
     };
-    let (key, cause) =
-        if has_zookeeper { (ZOOKEEPER, "ZooKeeper is not used") } else { (VOTERS, "is missing") };
-    let problem = format!("{cause}, so this broker cannot find the others that it may have ({sign})");
-    Err(draft.error(
-        key,
-        problem,
-        format!("{advice}; if it is the only one, set {voters}={node_id}@{address}"),
-    ))
+    if let Some(sign) = sign {
+        return Err(refusal(&sign));
+    }
+    let conflict =
+        (has_zookeeper && node_id.get() == 0).then(|| refusal("its id is 0, and only broker 1 starts alone"));
+    if has_zookeeper || draft.has("process.roles") {
+        let warning = "no voters are set and ZooKeeper is not used, so this broker is a cluster of its own; if there are others,";
+        draft.warnings.push(format!("{warning} {advice}"));
+    }
+    Ok(conflict)
 }
