@@ -22,7 +22,7 @@ fn with_backlog(nodes: &[Role], assignment: &str, records: usize) -> Cluster {
                  group.initial.rebalance.delay.ms = 0"
         .to_owned();
     let mut cluster = Cluster::with(ClusterOptions { nodes: vec![Role::Both], extra, ..Default::default() });
-    cluster.cli(&["topics", "create", "other"]).ok();
+    cluster.cli(&["topics", "create", "other", "--replication-factor", "1"]).ok();
     let api = Api::new(cluster.node(1).grpc);
     complete(&api, open(&api, Join { group: "other".into(), topics: vec!["other".into()], ..join() }));
     for role in nodes {
