@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use tokio::sync::watch;
 use vltava_commands::exit::{CliError, CliResult};
+use vltava_commands::home::Home;
 use vltava_commands::node_args::ServerArgs;
 use vltava_commands::node_config::{self, NodeConfig};
 use vltava_commands::output;
@@ -106,7 +107,9 @@ async fn serve(config: Config, descriptors: Descriptors) -> CliResult {
     if let Err(error) = probe::serve(state.subscribe()) {
         tracing::warn!(%error, "`vltava probe` cannot reach this node: it needs /proc and Unix sockets");
     }
-    let started = run_node(config.clone(), version, descriptors, FatalHandler::process(), state.clone());
+    let notes = Home::of_process().mount_notes_directory();
+    let started =
+        run_node(config.clone(), version, descriptors, FatalHandler::process(), state.clone(), notes);
     let node = tokio::select! {
         node = started => node.map_err(|error| start_error(&config, error))?,
         reason = shutdown.requested() => {

@@ -1,4 +1,9 @@
-//! Keeps a node from taking an empty mount point for a new disk (`mount.points`).
+//! Keeps a node from taking an empty mount point for a new disk, where it would form a second cluster or fill the root
+//! disk. The mount points are those in `mount.points`, and the ones that the node has learned.
+
+mod fstab;
+mod learned;
+mod notes;
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -11,6 +16,8 @@ use vltava_node::health::Component;
 use vltava_node::notify;
 use vltava_node::outage::Outage;
 
+use self::learned::LearnedMounts;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The depth of symbolic links that is followed, which ends a loop of them.
 const LINKS_MAX: u32 = 8;
@@ -21,40 +28,56 @@ pub struct MissingMounts {
     pub log_dirs: Vec<PathBuf>,
     /// A mount point without which the node cannot run.
     pub required: Option<PathBuf>,
+    /// What an operator must change if the missing volumes are gone on purpose.
+    pub remedy: String,
 }
 
 impl MissingMounts {
     /// Checks the mount points on the blocking pool, because a disk may hang.
-    pub async fn find(config: &Config) -> Self {
+    pub async fn find(config: &Config, notes_dir: Option<&Path>) -> Self {
         let config = config.clone();
+        let notes_dir = notes_dir.map(Path::to_path_buf);
         vltava_threads::joined(vltava_threads::offload_waiting(move || {
             let points = config.storage.mount_points.iter();
-            Self::of(&config, &Vec::from_iter(points.filter(|point| !is_mounted(point)).cloned()))
+            let mut unmounted = Vec::from_iter(points.filter(|point| !is_mounted(point)).cloned());
+            let mut remedies = Vec::new();
+            if !unmounted.is_empty() {
+                remedies.push("remove the path from `mount.points`, which the installer sets in the systemd drop-in mounts.conf".to_owned());
+            }
+            let learned = LearnedMounts::read(&config, notes_dir.as_deref());
+            for point in learned.unmounted() {
+                remedies.extend(learned.remedies(&point));
+                unmounted.push(point);
+            }
+            Self { remedy: remedies.join(", and "), ..Self::of(&config, &unmounted) }
         }))
         .await
     }
 
     fn of(config: &Config, unmounted: &[PathBuf]) -> Self {
         let storage = &config.storage;
-        let point_of = |dir: &Path| {
-            unmounted.iter().find(|point| resolve(dir, LINKS_MAX).starts_with(resolve(point, LINKS_MAX)))
-        };
+        let point_of = |dir: &Path| unmounted.iter().find(|point| locate(dir).starts_with(locate(point)));
         let log_dirs: Vec<_> =
             storage.log_dirs.iter().filter(|dir| point_of(dir).is_some()).cloned().collect();
         let for_metadata = point_of(&storage.metadata_dir).filter(|_| config.roles.controller());
         let is_last = config.roles.broker() && log_dirs.len() == storage.log_dirs.len();
         let for_logs = log_dirs.first().and_then(|dir| point_of(dir)).filter(|_| is_last);
-        Self { required: for_metadata.or(for_logs).cloned(), log_dirs }
+        Self { required: for_metadata.or(for_logs).cloned(), log_dirs, remedy: String::new() }
     }
 }
 
 /// Waits until the node has the volumes that it needs, and says so in its log and readiness, to systemd, and in the
 /// `state` that `vltava probe` reads.
-pub async fn wait(config: &Config, readiness: &Component, state: &watch::Sender<String>) -> MissingMounts {
+pub async fn wait(
+    config: &Config,
+    notes_dir: Option<&Path>,
+    readiness: &Component,
+    state: &watch::Sender<String>,
+) -> MissingMounts {
     let previous = state.borrow().clone();
     let mut outage = Outage::default();
     loop {
-        let missing = MissingMounts::find(config).await;
+        let missing = MissingMounts::find(config, notes_dir).await;
         let Some(point) = &missing.required else {
             state.send_replace(previous);
             return missing;
@@ -65,13 +88,24 @@ pub async fn wait(config: &Config, readiness: &Component, state: &watch::Sender<
         if outage.record_failure(&why).is_some() {
             // systemd would otherwise end the start after its timeout.
             notify::ready(&why);
-            tracing::warn!(
-                "{why}: mount it, or remove the path from `mount.points` if the data is not on a volume. The installer \
-                 sets that in the systemd drop-in mounts.conf"
-            );
+            tracing::warn!("{why}: mount it. If the data is no longer on a volume, {}", missing.remedy);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Records the volumes of this start for the next one.
+pub async fn update_notes(config: &Config, notes_dir: Option<PathBuf>) {
+    let config = config.clone();
+    vltava_threads::joined(vltava_threads::offload_waiting(move || {
+        LearnedMounts::read(&config, notes_dir.as_deref()).update_notes();
+    }))
+    .await;
+}
+
+/// The absolute path without symbolic links. It stays relative only if the working directory is gone.
+fn locate(path: &Path) -> PathBuf {
+    resolve(path::absolute(path).as_deref().unwrap_or(path), LINKS_MAX)
 }
 
 /// Follows symbolic links. Unlike `canonicalize`, it accepts a target that does not exist, as below an empty mount point.
@@ -118,12 +152,12 @@ mod tests {
         assert_eq!(missing(both, &[]), MissingMounts::default());
         assert_eq!(
             missing(both, &["/ab"]),
-            MissingMounts { log_dirs: vec!["/ab/logs".into()], required: None }
+            MissingMounts { log_dirs: vec!["/ab/logs".into()], ..MissingMounts::default() }
         );
         assert_eq!(missing(both, &["/a"]).required, Some("/a".into()));
         assert_eq!(
             missing(broker, &["/a"]),
-            MissingMounts { log_dirs: vec!["/a/logs".into()], required: None }
+            MissingMounts { log_dirs: vec!["/a/logs".into()], ..MissingMounts::default() }
         );
         assert_eq!(missing(broker, &["/a", "/ab"]).required, Some("/a".into()));
     }

@@ -116,16 +116,18 @@ pub struct NodeHandle {
 }
 
 /// Starts a node. Its ports are bound when this returns; `health()` has its readiness. `descriptors`
-/// limits its open files and connections. `state` receives the reason while the start waits for a volume.
+/// limits its open files and connections. `state` receives the reason while the start waits for a volume. The node
+/// remembers its volumes in `mount_notes_dir`.
 pub fn run_node(
     config: Config,
     version: &'static str,
     descriptors: Descriptors,
     fatal: FatalHandler,
     state: watch::Sender<String>,
+    mount_notes_dir: Option<PathBuf>,
 ) -> LocalBoxFuture<'static, Result<NodeHandle, StartError>> {
     // Unless it is boxed, a future is compiled in the crate that polls it, and the binary is recompiled for every commit.
-    Box::pin(start(config, version, descriptors, fatal, state))
+    Box::pin(start(config, version, descriptors, fatal, state, mount_notes_dir))
 }
 
 async fn start(
@@ -134,6 +136,7 @@ async fn start(
     descriptors: Descriptors,
     fatal: FatalHandler,
     state: watch::Sender<String>,
+    mount_notes_dir: Option<PathBuf>,
 ) -> Result<NodeHandle, StartError> {
     let configured = config.clone();
     let (security, console) = vltava_threads::offload_waiting(move || {
@@ -141,7 +144,7 @@ async fn start(
         Ok::<_, StartError>((Arc::new(security), ConsoleAccess::open(&configured)?))
     })
     .await??;
-    let unmounted_dirs = wait_for_mounts(&config, &security, &state).await?;
+    let unmounted_dirs = wait_for_mounts(&config, mount_notes_dir, &security, &state).await?;
     let mut storage = config.storage.clone();
     storage.log_dirs.retain(|dir| !unmounted_dirs.contains(dir));
     let roles = config.roles;
@@ -341,10 +344,11 @@ async fn start(
 /// platform does not replace the machine, and other nodes find its ports closed.
 async fn wait_for_mounts(
     config: &Config,
+    notes_dir: Option<PathBuf>,
     security: &Security,
     state: &watch::Sender<String>,
 ) -> Result<Vec<PathBuf>, StartError> {
-    let mut missing = MissingMounts::find(config).await;
+    let mut missing = MissingMounts::find(config, notes_dir.as_deref()).await;
     if missing.required.is_some() {
         let health = Health::new();
         let readiness = health.component("volumes");
@@ -354,7 +358,7 @@ async fn wait_for_mounts(
             let listener = security.certificates.secure(&ListenerName::Http, listener);
             HttpServer::spawn(ListenerName::Http, |stop| http::serve(listener, pages, stop))
         });
-        missing = mounts::wait(config, &readiness, state).await;
+        missing = mounts::wait(config, notes_dir.as_deref(), &readiness, state).await;
         if let Some(server) = http {
             Stages::new().then("closing HTTP", CLOSE_HTTP_TIMEOUT, server.close()).run().await;
         }
@@ -362,9 +366,12 @@ async fn wait_for_mounts(
     for dir in &missing.log_dirs {
         tracing::error!(
             directory = %dir.display(),
-            "a log directory is offline because its volume is not mounted: mount it, then restart the node"
+            "a log directory is offline because its volume is not mounted: mount it, then restart the node. If it \
+             is no longer on a volume, {}",
+            missing.remedy
         );
     }
+    mounts::update_notes(config, notes_dir).await;
     Ok(missing.log_dirs)
 }
 

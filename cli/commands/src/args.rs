@@ -30,7 +30,7 @@ Environment:
   VLTAVA_COMMAND_CONFIG  default for --command-config
   VLTAVA_CONTEXT         default for --context, unless VLTAVA_SERVER is set
   VLTAVA_GRPC_CA_FILE    authority of a gRPC listener that is discovered from a Kafka address
-  VLTAVA_HOME            directory for contexts, saved offsets and query history
+  VLTAVA_HOME            directory for contexts, saved offsets, query history and mount notes
   VLTAVA_LOG             server log filter, for example info,vltava_broker=debug";
 
 const COMMAND_CONFIG: &str = "\

@@ -1,4 +1,5 @@
-//! Where the command line keeps a user's files: contexts, the offsets from before a reset, and past queries.
+//! Where the command line keeps a user's files: contexts, the offsets from before a reset, past queries, and the
+//! mount points of the user's nodes.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -39,6 +40,10 @@ impl Home {
 
     pub fn offsets_directory(&self) -> Option<PathBuf> {
         Some(self.state.as_ref()?.join("offsets"))
+    }
+
+    pub fn mount_notes_directory(&self) -> Option<PathBuf> {
+        Some(self.state.as_ref()?.join("mounts"))
     }
 }
 

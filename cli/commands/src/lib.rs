@@ -34,7 +34,7 @@ mod global_flags;
 mod groups;
 mod healing;
 mod health;
-mod home;
+pub mod home;
 mod inspect;
 mod kafka_tools;
 mod migration;

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use vltava_commands::dev_topics::{self, TopicSpec};
 use vltava_commands::exit::{CliError, CliResult};
+use vltava_commands::home::Home;
 use vltava_commands::node_args::DevArgs;
 use vltava_commands::output::{self, Rows};
 use vltava_node::config::{Config, ListenerName};
@@ -76,7 +77,10 @@ async fn start(configs: Vec<Config>, fatal: FatalHandler) -> Result<Vec<NodeHand
     let descriptors = Descriptors::share(limits::raise_open_files(), configs.len(), connections_max);
     let mut nodes = Vec::new();
     for config in configs {
-        match run_node(config, crate::VERSION, descriptors, fatal.clone(), watch::Sender::default()).await {
+        let notes = Home::of_process().mount_notes_directory();
+        match run_node(config, crate::VERSION, descriptors, fatal.clone(), watch::Sender::default(), notes)
+            .await
+        {
             Ok(node) => nodes.push(node),
             Err(error) => {
                 stop(nodes).await;

@@ -48,6 +48,8 @@ impl Cluster {
             command.args(["-c", &format!("{ulimits}exec \"$0\" \"$@\"")]).arg(binary);
         }
         vltava_cluster::remove_kafka_variables(&mut command);
+        // A node notes its mount points there, and those of a test must not outlast it.
+        command.env("VLTAVA_HOME", self.scratch().join("home"));
         command.envs(self.options.environment.clone());
         if self.options.clocks == Clocks::Shifted {
             self.processes.preload_clock(id, &mut command, cli::clock_library());

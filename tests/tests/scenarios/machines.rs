@@ -141,6 +141,31 @@ fn a_node_waits_for_its_metadata_volume_and_runs_without_another() {
 }
 
 #[test]
+fn a_node_remembers_its_volume_and_starts_afresh_only_on_a_mounted_one() {
+    if machine::has_passed_in_user_namespace() {
+        return;
+    }
+    let extra = "log.journal.file.bytes = \"1MiB\"\nlog.dir.free.bytes.min = \"1MiB\"".to_owned();
+    let mut cluster =
+        Cluster::prepare(ClusterOptions { nodes: vec![Role::Both], extra, ..ClusterOptions::default() });
+    let point = cluster.data(1);
+    let Some(volume) = SmallDisk::mount(&point, "200m") else {
+        return machine::skip("this user can't mount a tmpfs");
+    };
+    cluster.spawn(1);
+    cluster.wait_ready();
+    cluster.kill(1);
+    drop(volume);
+
+    cluster.spawn(1);
+    wait_not_ready(&cluster, 1, "waiting for a volume to be mounted");
+    assert_eq!(fs::read_dir(&point).unwrap().count(), 0, "it has written to the mount point");
+    let empty_volume = SmallDisk::mount(&point, "200m").expect("it worked before");
+    cluster.wait_ready();
+    drop((cluster, empty_volume));
+}
+
+#[test]
 fn a_volume_that_returns_gets_its_vote_and_its_only_copies_back() {
     let mut cluster = three("");
     create_on(&cluster, TOPIC, 3);

@@ -208,7 +208,7 @@ const PROPERTIES: &[Property] = &[
     property("metadata.log.dir", Storage, PropertyKind::Directory, Words("`__metadata` in the first of `log.dirs`"), "\"/var/lib/vltava/metadata\"",
         "The directory of a controller's metadata log, ideally on a lightly loaded disk."),
     property("mount.points", Storage, PropertyKind::Directories, Words("none"), "[\"/var/lib/vltava\"]",
-        "The paths at which data volumes must be mounted. A log directory below one without a file system of its own is offline. The node waits for the volume if it holds `metadata.log.dir`, or if no other log directory is left."),
+        "The paths at which data volumes must be mounted. A log directory below one without a file system of its own is offline. The node waits for the volume if it holds `metadata.log.dir`, or if no other log directory is left. While it has no data below them, the node treats the volumes in `/etc/fstab` and those of its earlier starts alike."),
     property("metadata.log.engine", Storage, PropertyKind::Word(&["wal", "sled"]), Words("the engine that wrote `metadata.log.dir`; `wal` for a new directory"), "\"wal\"",
         "The storage engine of the metadata log: Vltava's write-ahead log or the sled database. A directory written by the other engine is rejected. To switch, replace the controller with `vltava quorum remove` and `add`. `sled` is a [preview](maturity.md)."),
     property("mirror.sources.dir", Storage, PropertyKind::Directory, Words("none"), "\"/etc/vltava/mirrors\"",
