@@ -21,9 +21,8 @@ pub fn segment_of(path: &Path) -> Option<SegmentId> {
 fn partition(path: &Path) -> Option<TopicPartition> {
     let path = std::path::absolute(path).ok()?;
     let dir = path.parent()?.file_name()?.to_str()?;
-    // The directory of a partition that is being deleted has this suffix.
-    let (topic, partition) =
-        dir.strip_suffix(".deleted").or(dir.strip_suffix(".damaged")).unwrap_or(dir).rsplit_once('-')?;
+    // A replica that is being deleted, is damaged or was set aside has suffixes, such as `.unknown`.
+    let (topic, partition) = dir.split('.').next()?.rsplit_once('-')?;
     Some(TopicPartition::new(topic.parse().ok()?, PartitionIndex::new(partition.parse().ok()?)))
 }
 
