@@ -54,6 +54,9 @@ fn backups_and_remote_stores_restore() {
         if has_level_5(&fixture) {
             check_schema_governance(&cluster);
         }
+        if has_level_6(&fixture) {
+            assert_eq!(values(&cluster, "bereft").lines().count(), 10, "only the backup has these records");
+        }
 
         let store = fixture.path("store").display().to_string();
         cluster.cli(&["backup", "restore", "--from", &store, "--topic", "tiered", "--as", "uploaded"]).ok();
@@ -97,6 +100,11 @@ fn check_every_release(variant: &str) {
             check_schema_governance(&cluster);
             check_mirror_evidence(&cluster);
             cluster.cli_with(&["produce", "moved"], b"new\n").ok();
+        }
+        if has_level_6(&fixture) {
+            cluster.cli_with(&["produce", "large"], b"new\n").ok();
+            let removed = cluster.cli(&["brokers", "remove-unknown-data", "1", "--yes"]).ok();
+            assert!(removed.contains("Deleted 1 replica"), "{removed}");
         }
         cluster.assert_healthy();
     }
@@ -191,9 +199,17 @@ fn has_level_4(fixture: &Fixture) -> bool {
 }
 
 fn has_level_5(fixture: &Fixture) -> bool {
+    has_read(fixture, "healing status")
+}
+
+fn has_level_6(fixture: &Fixture) -> bool {
+    has_read(fixture, "topics describe bereft")
+}
+
+fn has_read(fixture: &Fixture, command: &str) -> bool {
     let manifest = fixture.manifest();
     let reads = manifest["reads"].as_array().expect("the reads are a list");
-    reads.iter().any(|read| command_of(read) == "healing status")
+    reads.iter().any(|read| command_of(read) == command)
 }
 
 /// The command's input serves both as an Avro schema and as a record without a schema id.
