@@ -25,8 +25,7 @@ use vltava_coordinator::{
     Client, ConsumerHeartbeat, ConsumerHeartbeatResult, GroupId, Heartbeat, Join, JoinError, JoinResult,
     MemberId, Reply, Sync, SyncResult,
 };
-use vltava_metadata::{ConfigTarget, Image};
-use vltava_model::configs::table::HEARTBEAT_INTERVAL_MS;
+use vltava_metadata::Image;
 use vltava_model::{ErrorCode, NodeId, PartitionIndex, Refusal};
 use vltava_transport::client_log;
 
@@ -266,8 +265,7 @@ pub async fn consumer_heartbeat(
         let is_visible =
             |topic: &str| is_listed(topic) && may(&requester, Operation::Describe, &Resource::Topic(topic));
         // A broker with very many members requests the configured interval.
-        let members =
-            if needs_full_interval(&requester, &image, &id) { usize::MAX } else { turn.context.members };
+        let members = if needs_full_interval(&requester) { usize::MAX } else { turn.context.members };
         let mut context =
             vltava_coordinator::Context { members, random: &mut *turn.context.random, ..turn.context };
         turn.groups.consumer_heartbeat(&mut context, &id, heartbeat, &is_visible, turn.output)
@@ -287,18 +285,14 @@ pub async fn consumer_heartbeat(
 }
 
 /// librdkafka uses the heartbeat interval as the heartbeat's timeout. If a slow commit delays a heartbeat for
-/// longer, it closes the connection, which fails the commit. A long interval slows rebalances down, so a group
-/// chooses it by setting its own. The bindings of librdkafka report names of their own.
-fn needs_full_interval(caller: &Caller, image: &Image, group: &GroupId) -> bool {
+/// longer, it closes the connection, which fails the commit. Its bindings report names of their own.
+fn needs_full_interval(caller: &Caller) -> bool {
     let software = caller.open_connection.as_deref().and_then(|connection| connection.software());
     software.is_some_and(|it| {
         it.name.starts_with("confluent-kafka")
             || it.name.contains("rdkafka")
             || it.version.contains("rdkafka")
-    }) && image
-        .configs()
-        .value(&ConfigTarget::Group(group.as_str().into()), HEARTBEAT_INTERVAL_MS.name())
-        .is_some()
+    })
 }
 
 /// Waits until the next heartbeat of a consumer group's member would assign or revoke partitions.

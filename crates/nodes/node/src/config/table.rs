@@ -281,7 +281,7 @@ const PROPERTIES: &[Property] = &[
     property("group.consumer.max.session.timeout.ms", Groups, millis(1, i32::MAX as i64), Value("60000"), "\"10m\"",
         "The longest session timeout that can be set for a group."),
     property("group.consumer.heartbeat.interval.ms", Groups, millis(1, i32::MAX as i64), Value("5000"), "\"5s\"",
-        "The maximum heartbeat interval of members with `group.protocol=consumer`. Unlike in Kafka, a broker with few members requests a shorter interval (2 ms per member, at least 0.4 s), so that small groups rebalance quickly. The group config `consumer.heartbeat.interval.ms` overrides this property, and librdkafka then gets that interval unshortened, because it also uses it as a request timeout."),
+        "The maximum heartbeat interval of members with `group.protocol=consumer`. Unlike in Kafka, a broker with few members requests a shorter interval (2 ms per member, at least 0.4 s), so that small groups rebalance quickly. librdkafka always gets the full interval, because it also uses it as a request timeout. The group config `consumer.heartbeat.interval.ms` overrides this property."),
     property("group.consumer.min.heartbeat.interval.ms", Groups, millis(1, i32::MAX as i64), Value("5000"), "\"1s\"",
         "The shortest heartbeat interval that can be set for a group."),
     property("group.consumer.max.heartbeat.interval.ms", Groups, millis(1, i32::MAX as i64), Value("15000"), "\"15s\"",
