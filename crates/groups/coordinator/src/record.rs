@@ -236,7 +236,7 @@ pub struct GroupRecord {
 }
 
 impl GroupRecord {
-    fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.members.iter().map(member_size).sum()
     }
 }

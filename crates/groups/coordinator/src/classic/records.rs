@@ -11,9 +11,9 @@ use crate::ids::MemberId;
 use crate::record::{GroupRecord, MemberRecord};
 use crate::request::{Client, Protocol};
 
-/// The largest group whose departures are stored. Each one rewrites all members, so the cost of stopping a whole group
-/// grows with the square of its size.
-const DEPARTURE_MEMBERS_MAX: usize = 100;
+/// How many bytes the departures from one generation may write. Each one rewrites all members, so without a limit the
+/// cost of stopping a whole group would grow with the square of its size.
+const DEPARTURE_BYTES_MAX: usize = 1 << 20;
 
 impl ClassicGroup {
     pub(super) fn to_record(&self) -> GroupRecord {
@@ -41,8 +41,10 @@ impl ClassicGroup {
     /// Ends a member's session in the stored generation. A coordinator that takes over during the rebalance would
     /// otherwise wait for that session, while nobody consumes. Removing the member would not do, because the group
     /// would then be loaded as stable, with partitions that have no owner.
+    ///
+    /// The first departure is always stored, because it makes the next coordinator rebalance.
     pub(super) fn store_departure(&mut self, step: &mut GroupStep, id: &MemberId) {
-        if let Some(stored) = self.stored.as_ref().filter(|it| it.members.len() <= DEPARTURE_MEMBERS_MAX)
+        if let Some(stored) = self.stored.as_ref().filter(|it| has_room_for_departure(it))
             && let Some(index) = stored.members.iter().position(|it| it.member == *id)
         {
             let mut record = GroupRecord::clone(stored);
@@ -86,4 +88,9 @@ impl ClassicGroup {
     pub fn begin(&mut self, now: Time) {
         self.for_each_member(|_, member| member.renew_session(now));
     }
+}
+
+fn has_room_for_departure(stored: &GroupRecord) -> bool {
+    let departures = stored.members.iter().filter(|it| it.session_timeout.is_zero()).count();
+    departures == 0 || (departures + 1).saturating_mul(stored.size()) <= DEPARTURE_BYTES_MAX
 }

@@ -2,6 +2,7 @@
 
 mod common;
 mod consumer_groups;
+mod departures;
 mod expiry;
 mod share_groups;
 mod share_partition;
