@@ -162,7 +162,10 @@ pub fn describe(
 /// Below it this replica needs no tombstone; `None` if it is offline.
 fn compacted_end(state: &BrokerState, partition: TopicPartition) -> Option<Offset> {
     let replica = state.partition(partition)?;
-    let end = replica.shared().reader()?.compacted_to();
+    // The last record that consumers can read stays, even if one follows that may yet be truncated or aborted. This
+    // also keeps a pass from being due for a tombstone that it would not remove.
+    let last_readable = Offset::new(replica.shared().last_stable().get().saturating_sub(1));
+    let end = replica.shared().reader()?.compacted_to().min(last_readable);
     // The index of a schedule is used again only if no other replica has led meanwhile.
     let is_led_elsewhere =
         state.image().partition(partition)?.leader.is_some_and(|leader| leader != state.node_id);

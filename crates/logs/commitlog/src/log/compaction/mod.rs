@@ -2,7 +2,8 @@
 //!
 //! Records of aborted transactions are removed, too, and batches of committed ones become ordinary batches. A
 //! transaction marker stays as long as a tombstone, so that a consumer that has read the earlier records sees
-//! the outcome. Open transactions are not touched.
+//! the outcome. Open transactions are not touched. The log's last record stays, whatever it is, because some
+//! clients read until they have seen its offset.
 //!
 //! Records keep their offsets, and batches still cover all offsets: if those before a batch are removed, it
 //! begins earlier, and has fewer records than offsets. So nothing else has to know of compaction.
@@ -152,6 +153,7 @@ impl Log {
             (self.compaction, self.truncations.clone(), self.truncation_count),
             (&self.config, settings),
             self.recovery_point,
+            self.log_end(),
         )
     }
 

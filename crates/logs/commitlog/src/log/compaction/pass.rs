@@ -107,6 +107,8 @@ pub struct Compactor {
     replaced: Vec<Arc<Segment>>,
     /// Everything below this is on stable storage.
     synced_to: Offset,
+    /// The record before this offset stays, unless it is aborted.
+    log_end: Offset,
     /// How many bytes may be written before some are freed.
     free_space: Box<dyn Fn() -> u64 + Send>,
     /// The last batch of every producer. It stays, even without records, so that a replica copied from this
@@ -169,6 +171,7 @@ impl Compactor {
         (progress, truncations, truncation_count): (CompactionProgress, TruncationHistory, u64),
         (config, settings): (&LogConfig, CompactionSettings),
         synced_to: Offset,
+        log_end: Offset,
     ) -> Self {
         let next = progress.clean_to.max(reader.log_start()).min(end);
         // If the log was truncated since `tombstones_below` was determined, it holds only for what was
@@ -183,6 +186,7 @@ impl Compactor {
             segments: segments.into(),
             replaced: Vec::new(),
             synced_to,
+            log_end,
             free_space: Box::new(|| u64::MAX),
             producers,
             aborted,
@@ -462,9 +466,12 @@ impl Compactor {
                 (!is_finished || is_held) && !is_replaced(record)
             }
         };
+        let log_end = self.log_end;
         // Records beyond the map of keys are left to the next pass.
         let keeps = |record: RecordView<'_>| {
-            !is_aborted && (record.offset >= end || (record.offset >= log_start && is_needed(&record)))
+            let is_final = record.offset.next() == log_end;
+            !is_aborted
+                && (record.offset >= end || (record.offset >= log_start && (is_final || is_needed(&record))))
         };
         let mut removed = 0;
         let mut has_tombstones = false;
@@ -529,7 +536,8 @@ impl Compactor {
         // If records before it were removed, the batch may begin long before its own record.
         let at = header.last_offset();
         // A replica without it would keep the transaction open for ever.
-        let is_removed = !is_needed && is_old && at < self.settings.tombstones_below;
+        let is_removed =
+            !is_needed && is_old && at < self.settings.tombstones_below && at.next() < self.log_end;
         let mut new_horizon = None;
         if is_removed {
             group.removed += 1;

@@ -2,6 +2,10 @@
 
 use super::*;
 
+fn offsets(log: &Log) -> Vec<u64> {
+    records(log).iter().map(|record| record.offset.get()).collect()
+}
+
 #[test]
 fn an_idle_log_is_compacted_to_its_end_and_continues_after_a_crash() {
     for mode in CrashMode::ALL {
@@ -16,14 +20,42 @@ fn an_idle_log_is_compacted_to_its_end_and_continues_after_a_crash() {
         log.seal_active().unwrap();
         compact(&mut log, settings(0));
         compact(&mut log, settings(2 * HOUR_MS));
-        assert_eq!(records(&log), []);
+        assert_eq!(offsets(&log), [1], "the last record stays, and the value that it deletes does not");
         let storage = storage.crash(&mut StdRng::seed_from_u64(1), mode);
         let mut log =
             open(&storage, RecoveryInput { recovery_point: Some(Offset::ZERO), ..RecoveryInput::default() });
         assert_eq!(log.last_append().map(|last| last.at_ms), Some(5), "{mode:?}");
         append(&mut log, 1, &[("user", Some("new"))]);
-        assert_eq!(records(&log).iter().map(|record| record.offset.get()).collect::<Vec<_>>(), [2]);
+        compact(&mut log, settings(2 * HOUR_MS));
+        assert_eq!(offsets(&log), [2], "{mode:?}");
     }
+}
+
+#[test]
+fn a_record_without_a_key_stays_while_it_is_the_last() {
+    let mut log = open(&MemoryStorage::new(), RecoveryInput::default());
+    let mut builder = BatchBuilder::new(Compression::None);
+    for _ in 0..2 {
+        builder.append(7, None, Some(b"v"), &[]).unwrap();
+    }
+    log.append(&positioned(builder, 0, 1), 5).unwrap();
+    log.seal_active().unwrap();
+    compact(&mut log, settings(0));
+    assert_eq!(offsets(&log), [1]);
+}
+
+#[test]
+fn the_last_marker_stays_and_its_aborted_records_do_not() {
+    let mut log = open(&MemoryStorage::new(), RecoveryInput::default());
+    append_transactional(&mut log, 0, "aborted");
+    append_marker(&mut log, TransactionResult::Abort);
+    log.seal_active().unwrap();
+    compact(&mut log, settings(0));
+    assert_eq!(compact(&mut log, settings(2 * HOUR_MS)).held_tombstone, Some(Offset::new(1)));
+    assert_eq!(offsets(&log), [1]);
+    append(&mut log, 1, &[("next", Some("v"))]);
+    compact(&mut log, settings(2 * HOUR_MS));
+    assert_eq!(offsets(&log), [2]);
 }
 
 #[test]
