@@ -10,6 +10,7 @@ use vltava_model::configs::{CleanupPolicy, TopicConfig};
 use vltava_model::{ErrorClass, ErrorCode, LeaderEpoch, Offset, PartitionIndex, Refusal};
 
 use super::membership::{self, Membership};
+use super::schedule_fence;
 use super::schema_ids::SchemaIdCheck;
 use super::validation::{self, InvalidBatch, RecordError};
 use super::{Caller, Operation, Resource, TopicRef, authorise, authorise_any_topic, may, target};
@@ -167,7 +168,7 @@ impl QueuedAppend {
 
 /// Validates a request and queues it at its shard; rejects it if the queue is full. Appends keep the order of
 /// the calls. `encoded` builds the batch once the partition is known to be here. It waits only for the
-/// validation of an unknown schema id.
+/// validation of an unknown schema id, and before a new leader replaces a scheduled record.
 pub async fn begin(
     state: &Arc<BrokerState>,
     caller: &Caller,
@@ -332,6 +333,10 @@ async fn prepare(
         Some(Membership::Unverified) | None => {
             (append.expected_epoch, AppendOrigin::Client { joined_at: None })
         }
+    };
+    let expected_epoch = match config.delivery.is_some() && schedule_fence::has_replacement(&batch)? {
+        true => Some(schedule_fence::wait(state, &handle, expected_epoch, now.into()).await?),
+        false => expected_epoch,
     };
     let (sender, reply) = oneshot::channel();
     let command = Command::Produce(Box::new(Produce {

@@ -8,6 +8,7 @@
 //! | [`read_routing`] | which replica serves a consumer that has a rack |
 //! | [`validation`] | a client's batch against the rules of its topic |
 //! | [`schema_ids`], [`schema_log`] | schema id validation; reads of the registry's topic at its leader |
+//! | `schedule_fence` | when a new leader accepts the cancellation of a scheduled record |
 //! | [`membership`] | whether a partition is part of a producer's transaction |
 //! | [`markers`] | the markers that end transactions |
 //! | [`import`] | appends at given offsets, for restores and mirrors |
@@ -37,6 +38,7 @@ pub mod offsets;
 pub mod read;
 pub mod read_routing;
 pub mod remote;
+mod schedule_fence;
 pub mod schema_ids;
 pub mod schema_log;
 pub mod search;

@@ -106,6 +106,8 @@ pub struct PartitionShared {
     durable_end: AtomicU64,
     scheduled_from: AtomicU64,
     replacements_from: AtomicU64,
+    /// The leader epoch in which the schedule's state was last loaded here; `u64::MAX` if there is none.
+    schedule_epoch: AtomicU64,
     tier: TierState,
     moved: Arc<Notify>,
     on_damage: DamageHook,
@@ -128,6 +130,7 @@ impl PartitionShared {
             durable_end: AtomicU64::new(0),
             scheduled_from: AtomicU64::new(0),
             replacements_from: AtomicU64::new(0),
+            schedule_epoch: AtomicU64::new(u64::MAX),
             tier: TierState::default(),
             moved: Arc::default(),
             on_damage,
@@ -294,7 +297,18 @@ impl PartitionShared {
         self.replacements_from.store(offset.get(), Ordering::Release);
     }
 
-    /// Completes at the next change of role or watermark. Call it before reading the state, then await it.
+    /// With `deliver.to`: whether no leader before this epoch can begin to deliver a record any more.
+    pub fn is_schedule_fenced(&self, epoch: LeaderEpoch) -> bool {
+        self.schedule_epoch.load(Ordering::Acquire) == u64::from(epoch.get())
+    }
+
+    /// Called by the task that delivers the partition's records, once it has loaded their state in this epoch.
+    pub fn set_schedule_fenced(&self, epoch: LeaderEpoch) {
+        self.schedule_epoch.store(u64::from(epoch.get()), Ordering::Release);
+        self.moved.notify_waiters();
+    }
+
+    /// Completes at the next change of role, watermark or schedule fence. Call it before reading the state, then await it.
     pub fn changed(&self) -> tokio::sync::futures::Notified<'_> {
         self.moved.notified()
     }

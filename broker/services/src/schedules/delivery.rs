@@ -219,6 +219,7 @@ impl Leadership {
         };
         let (partition, epoch) = (self.handle.partition(), self.epoch);
         let (generation, saved) = state_requests::load(&self.schedules, partition, Some(epoch)).await?;
+        shared.set_schedule_fenced(epoch);
         let (epochs, log_end) =
             inspect::log(state, &self.handle, |log: &Log| (log.epochs().clone(), log.log_end())).await?;
         self.check()?;

@@ -75,8 +75,8 @@ impl States {
         Ok(self.read(partition))
     }
 
-    /// Refuses a step once the metadata has a later leader epoch than its writer. The new leader acknowledges
-    /// cancellations before its load fences the former one, which cannot know of them.
+    /// Refuses a step once the metadata has a later leader epoch than its writer. A new leader of a release before
+    /// 0.7.0 acknowledges cancellations before its load fences the former one, which cannot know of them.
     pub fn check_step(&self, partition: TopicPartition, metadata_epoch: LeaderEpoch) -> Result<(), Refusal> {
         let is_stale =
             self.stored.get(&partition).is_some_and(|it| fence_of(it).leader_epoch < metadata_epoch);
