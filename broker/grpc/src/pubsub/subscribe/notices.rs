@@ -1,4 +1,4 @@
-//! The notices that wait to be sent to a subscriber that has asked for them.
+//! The notices that wait to be sent to a subscriber.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -24,6 +24,7 @@ pub fn notice(kind: NoticeKind, topic: &str, partition: TopicPartition) -> Notic
 }
 
 pub struct NoticeQueue {
+    /// Whether the subscriber has asked for the changes of its partitions.
     pub is_enabled: bool,
     waiting: VecDeque<Notice>,
     offline: BTreeSet<TopicPartition>,
@@ -40,6 +41,11 @@ impl NoticeQueue {
         if self.is_enabled {
             self.waiting.push_back(notice);
         }
+    }
+
+    /// Records are never skipped silently. To a subscriber that ignores notices, the response is a heartbeat.
+    pub fn push_skip(&mut self, notice: Notice) {
+        self.waiting.push_back(notice);
     }
 
     /// Reports whether an assigned partition has a leader, if that has changed.
@@ -85,6 +91,15 @@ mod tests {
     use super::*;
 
     const A: TopicPartition = TopicPartition::new(TopicId::new(1), PartitionIndex::new(0));
+
+    #[test]
+    fn a_subscriber_that_has_not_asked_for_notices_gets_only_those_of_skips() {
+        let mut queue = NoticeQueue::new(false);
+        queue.push_skip(notice(NoticeKind::SkippedDeleted, "a", A));
+        queue.release("a", A);
+        let kinds: Vec<_> = queue.take(usize::MAX).iter().map(Notice::kind).collect();
+        assert_eq!(kinds, [NoticeKind::SkippedDeleted]);
+    }
 
     #[test]
     fn only_changes_of_the_leader_are_reported_and_unread_ones_are_bounded() {

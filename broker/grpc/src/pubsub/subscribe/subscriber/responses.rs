@@ -47,7 +47,7 @@ impl Subscriber {
             return self.begin_end(skip.status(), now);
         }
         self.ledger.skip_records(skip.partition, skip.next, now);
-        self.ledger.notices.push(skip.notice());
+        self.ledger.notices.push_skip(skip.notice());
         self.state.metrics.skipped_records.add(skip.record_count());
         if self.next_warning <= now {
             self.next_warning = now + WARNING_INTERVAL;
