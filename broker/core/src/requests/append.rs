@@ -334,8 +334,11 @@ async fn prepare(
             (append.expected_epoch, AppendOrigin::Client { joined_at: None })
         }
     };
-    let expected_epoch = match config.delivery.is_some() && schedule_fence::has_replacement(&batch)? {
-        true => Some(schedule_fence::wait(state, &handle, expected_epoch, now.into()).await?),
+    // A mirrored topic refuses the batch, and its leader does not load the schedule.
+    let is_delivered_here = config.delivery.is_some() && !config.is_read_only_mirror();
+    let expected_epoch = match is_delivered_here && schedule_fence::has_replacement(&batch)? {
+        // Boxed, so that the future of every other append stays small.
+        true => Some(Box::pin(schedule_fence::wait(state, &handle, expected_epoch, now.into())).await?),
         false => expected_epoch,
     };
     let (sender, reply) = oneshot::channel();
