@@ -154,11 +154,14 @@ fn coordinator_errors(key: ApiKey, version: i16, depth: usize) -> Option<Retriab
             ],
             NotCoordinator,
         ),
-        // Codes about a group are less deeply nested than those about its partitions, except in version 1.
-        // Before version 7, partitions have no transient errors of their own. COORDINATOR_NOT_AVAILABLE is
-        // fatal to aiokafka, and to Java's consumer before 3.9.
+        // Codes about a group are less deeply nested than those about its partitions, but before version 8 the
+        // partitions repeat them. Before version 7, partitions have no transient errors of their own.
+        // COORDINATOR_NOT_AVAILABLE is fatal to aiokafka, and to Java's consumer before 3.9.
         ApiKey::OffsetFetch if depth < 2 || version < 7 => {
             (&[LOADING, NotCoordinator, StaleMemberEpoch], NotCoordinator)
+        }
+        ApiKey::OffsetFetch if version == 7 => {
+            (&[LOADING, NotCoordinator, UnstableOffsetCommit], NotCoordinator)
         }
         ApiKey::OffsetFetch => {
             (&[UnknownTopicOrPartition, UnknownTopicId, UnstableOffsetCommit], UnstableOffsetCommit)

@@ -30,8 +30,6 @@ use crate::errors::{self, NONE};
 const BY_ID: i16 = 10;
 /// The first version with several groups.
 const BATCHED: i16 = 8;
-/// The first version that has an error for the group as a whole.
-const GROUP_ERROR: i16 = 2;
 
 /// Returns committed offsets. An unknown group has none, which is no error.
 pub async fn fetch(context: &Context, request: OffsetFetchRequest) -> OffsetFetchResponse {
@@ -98,8 +96,10 @@ async fn fetch_group(
         },
         Err((refusal, topics)) => {
             let error_code = errors::code(&refusal);
-            // Versions without a group-level error code carry it in each partition.
-            let topics = if context.version < GROUP_ERROR { refuse(topics, error_code) } else { Vec::new() };
+            // Unlike in Kafka, the partitions repeat the error after version 1 too, because aiokafka and older
+            // releases of Sarama read only theirs. aiokafka takes a missing partition for one without an offset,
+            // and skips to its end.
+            let topics = if context.version < BATCHED { refuse(topics, error_code) } else { Vec::new() };
             OffsetFetchResponseGroup { group_id: requested.group_id, topics, error_code }
         }
     }

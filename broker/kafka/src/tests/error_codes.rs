@@ -108,6 +108,20 @@ async fn offset_fetch_reports_a_moved_coordinator_at_the_depth_of_its_version() 
     broker.close().await;
 }
 
+/// aiokafka and older releases of Sarama ignore the group's error.
+#[tokio::test]
+async fn offset_fetch_of_one_group_repeats_the_coordinators_error_in_each_partition() {
+    let mut broker = Broker::start().await;
+    let caller = Fault::Coordinator(ErrorCode::NotCoordinator).inject(&mut broker).await;
+    for version in 1..=7 {
+        let response = broker.call(&caller, version, &offset_fetch()).await;
+        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+        let codes: Vec<_> = partitions.map(|partition| partition.error_code).collect();
+        assert_eq!(codes, [ErrorCode::NotCoordinator.number()], "version {version}");
+    }
+    broker.close().await;
+}
+
 #[tokio::test]
 async fn old_list_offsets_waits_until_a_new_leader_knows_its_end() {
     let mut broker = Broker::start().await;
