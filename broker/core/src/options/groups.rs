@@ -22,6 +22,8 @@ pub struct GroupOptions {
     pub share_sessions_max: usize,
     /// `offsets.commit.timeout.ms`: how long records may take to reach every in-sync replica.
     pub commit_timeout: Duration,
+    /// The retention of offsets that are not below their log's start; `None` if `offsets.retention.minutes` is set.
+    pub readable_offsets_retention: Option<Duration>,
     /// `offsets.retention.check.interval.ms`.
     pub retention_check_interval: Duration,
     /// `offsets.topic.num.partitions`.
@@ -32,6 +34,9 @@ pub struct GroupOptions {
     pub topic_segment_bytes: u64,
 }
 
+/// A group that loses such an offset skips or repeats records. The limit is for groups that never return.
+const READABLE_OFFSETS_RETENTION: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+
 impl Default for GroupOptions {
     fn default() -> Self {
         Self {
@@ -40,6 +45,7 @@ impl Default for GroupOptions {
             share_defaults: BTreeMap::new(),
             share_sessions_max: 2_000,
             commit_timeout: Duration::from_secs(5),
+            readable_offsets_retention: Some(READABLE_OFFSETS_RETENTION),
             retention_check_interval: Duration::from_secs(600),
             topic_partitions: 50,
             topic_replicas: 3,
@@ -72,6 +78,7 @@ impl From<&GroupsConfig> for GroupOptions {
             streams_members_max,
             offset_metadata_max_bytes,
             offsets_retention,
+            is_offsets_retention_set,
             offsets_retention_check_interval,
             offsets_commit_timeout,
             offsets_topic_partitions,
@@ -129,6 +136,7 @@ impl From<&GroupsConfig> for GroupOptions {
             share_defaults: share_defaults.clone(),
             share_sessions_max: *share_sessions_max,
             commit_timeout: *offsets_commit_timeout,
+            readable_offsets_retention: (!*is_offsets_retention_set).then_some(READABLE_OFFSETS_RETENTION),
             retention_check_interval: *offsets_retention_check_interval,
             topic_partitions: *offsets_topic_partitions,
             topic_replicas: *offsets_topic_replicas,

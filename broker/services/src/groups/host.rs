@@ -29,6 +29,7 @@ use super::cluster::ClusterView;
 use super::consumed;
 use super::deleted_topics::{self, Misplaced};
 use super::job::{Job, MarkerRequest, PendingGroupReplies, Turn};
+use super::offset_expiry::OffsetExpiry;
 use super::{records, store};
 use crate::coordinators::host::{Host, TurnResult};
 use crate::coordinators::job::ExecutedJob;
@@ -42,8 +43,7 @@ pub struct GroupHost {
     settings: Arc<Settings>,
     log: StateLog,
     started_at: Instant,
-    /// By the cluster's time, which may have been corrected since.
-    started_ms: i64,
+    expiry: OffsetExpiry,
     waiting: PendingGroupReplies,
     /// The member count of all groups of the broker, and this coordinator's share of it.
     all_members: Arc<AtomicUsize>,
@@ -231,7 +231,7 @@ impl GroupHost {
         let last_reported_at = Time::default();
         Self {
             state: log.state.clone(),
-            started_ms: log.state.clock.now_ms(),
+            expiry: OffsetExpiry::new(log.state.clone(), settings.offsets_retention),
             published: log.state.metadata_published(),
             applied_image: log.state.image(),
             misplaced: Misplaced::All,
@@ -329,10 +329,7 @@ impl GroupHost {
             let is_kept = |group: &GroupId, key: &OffsetKey| {
                 is_waited_for(group, key) || deleted_topics::is_dormant(&image, key)
             };
-            if let Some(now_ms) = self.state.clock.expiry_ms(self.started_ms, self.settings.offsets_retention)
-            {
-                groups.expire(now_ms, is_kept, out);
-            }
+            self.expiry.sweep(groups, &image, is_kept, out);
             if self.state.check_current(&image).is_ok() {
                 groups.delete_obsolete_offsets(
                     |key, committed| deleted_topics::is_obsolete(&image, key, committed),

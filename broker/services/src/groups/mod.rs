@@ -7,6 +7,7 @@
 //! | [`job`] | the types of requests to them |
 //! | [`requests`] | requests to groups that are coordinated here |
 //! | [`offset_changes`] | offsets that are set or deleted from outside of a group |
+//! | `offset_expiry` | which offsets of idle groups expire, by the starts of their logs |
 //! | [`open_dead_letters`] | the count and age of open dead letters |
 //! | [`lag`] | lag of groups, for monitors |
 //! | [`reader`] | the member that reads a partition, and the reason for its lag |
@@ -28,6 +29,7 @@ pub mod host;
 pub mod job;
 pub mod lag;
 pub mod offset_changes;
+mod offset_expiry;
 pub mod open_dead_letters;
 pub mod reader;
 pub mod records;

@@ -270,7 +270,18 @@ impl Coordinator {
         output: &mut Output,
     ) {
         self.transactions.prune_ended();
-        let retention = millis(self.settings.offsets_retention);
+        self.expire_after(self.settings.offsets_retention, wall_ms, is_kept, output);
+    }
+
+    /// Like [`Self::expire`] with another retention, as a limit for offsets that it has kept.
+    pub fn expire_after(
+        &mut self,
+        retention: std::time::Duration,
+        wall_ms: i64,
+        is_kept: impl Fn(&GroupId, &OffsetKey) -> bool,
+        output: &mut Output,
+    ) {
+        let retention = millis(retention);
         let is_kept = &is_kept;
         self.delete_offsets_where(output, |id, group| {
             let id = id.clone();

@@ -42,7 +42,7 @@ const QUIET_INTERVAL: u64 = 4;
 /// How many groups and transactional ids a visit leaves behind.
 const CLIENTS: u64 = 4;
 
-/// Offsets and transactional ids expire after seven days, which is between the second and the third visit.
+/// Transactional ids, and offsets below their log's start, expire after seven days, which is between the second and the third visit.
 const REMEMBERED_VISITS: u64 = 2;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -170,15 +170,23 @@ impl Visit {
         }
     }
 
-    /// Exactly the groups and transactional ids of the latest visits must exist.
+    /// Exactly the transactional ids of the latest visits must exist. So must their groups, and all earlier ones too
+    /// until retention has passed offset 0, which every group commits.
     async fn check_former_clients(&self) -> Result<(), Failure> {
         let admin = Admin::new(self.grpc()?);
-        let expected = (CLIENTS * REMEMBERED_VISITS.min(self.number + 1)) as usize;
+        let visits = self.number + 1;
+        let expected_ids = (CLIENTS * REMEMBERED_VISITS.min(visits)) as usize;
+        let mut expected_groups = expected_ids;
+        for partition in admin.describe_group(&format!("{} 0", self.number)).await?.partitions {
+            if partition.log_start_offset.ok_or("a log start is unknown")? == 0 {
+                expected_groups = (CLIENTS * visits) as usize;
+            }
+        }
         let groups = admin.list_groups().await?.groups.len();
         let ids = admin.list_transactions(Vec::new(), None).await?.transactions.len();
-        if groups != expected || ids != expected {
+        if groups != expected_groups || ids != expected_ids {
             return Err(format!(
-                "there are {groups} groups and {ids} transactional ids instead of {expected} each"
+                "there are {groups} groups and {ids} transactional ids instead of {expected_groups} and {expected_ids}"
             )
             .into());
         }

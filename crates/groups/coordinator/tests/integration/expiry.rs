@@ -1,6 +1,7 @@
 //! Offsets that retention waits for do not expire.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use vltava_coordinator::{Coordinator, GroupId, OffsetAndMetadata, OffsetKey, Output, Record, Settings};
 use vltava_model::{Offset, PartitionIndex};
@@ -28,4 +29,13 @@ fn kept_offsets_do_not_expire() {
         groups.all_committed(&group.into()).map(|(key, _)| key.topic.to_string()).collect::<Vec<_>>()
     };
     assert_eq!((left("billing"), left("audit")), (vec!["orders".to_owned()], Vec::new()));
+
+    for (wall_ms, expected) in [(999, 1), (1_000, 0)] {
+        groups.expire_after(Duration::from_secs(1), wall_ms, |_, _| false, &mut Output::default());
+        assert_eq!(
+            groups.all_committed(&"billing".into()).count(),
+            expected,
+            "another retention limits them"
+        );
+    }
 }

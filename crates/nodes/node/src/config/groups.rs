@@ -59,6 +59,8 @@ pub struct GroupsConfig {
     pub offset_metadata_max_bytes: usize,
     /// `offsets.retention.minutes`.
     pub offsets_retention: Duration,
+    /// Whether the operator has set it, so that it applies to all offsets.
+    pub is_offsets_retention_set: bool,
     /// `offsets.retention.check.interval.ms`.
     pub offsets_retention_check_interval: Duration,
     /// `offsets.commit.timeout.ms`.
@@ -155,6 +157,7 @@ impl ConfigBuilder {
             streams_members_max: self.count("group.streams.max.size"),
             offset_metadata_max_bytes: self.count("offset.metadata.max.bytes"),
             offsets_retention: Duration::from_secs(60 * self.unsigned("offsets.retention.minutes")),
+            is_offsets_retention_set: self.values.contains_key("offsets.retention.minutes"),
             offsets_retention_check_interval: self.millis("offsets.retention.check.interval.ms"),
             offsets_commit_timeout: self.millis("offsets.commit.timeout.ms"),
             offsets_topic_partitions: u32::try_from(self.integer("offsets.topic.num.partitions"))

@@ -331,7 +331,7 @@ const PROPERTIES: &[Property] = &[
     property("offset.metadata.max.bytes", Groups, integer(0, 1 << 20), Value("4096"), "4096",
         "The maximum length of the metadata stored with a committed offset."),
     property("offsets.retention.minutes", Groups, integer(1, i32::MAX as i64), Value("10080"), "43200",
-        "The retention of committed offsets, in minutes, after a group becomes empty or stops subscribing to the topic. Offsets required by a topic's `retention.until.consumed` do not expire."),
+        "The retention of committed offsets, in minutes, after a group becomes empty or stops subscribing to the topic. Unlike in Kafka, the default applies only to offsets below the start of their log, and the others are kept for a year. A value that you set applies to all. Offsets required by a topic's `retention.until.consumed` do not expire."),
     property("offsets.retention.check.interval.ms", Groups, millis(1, i64::MAX), Value("600000"), "\"10m\"",
         "The interval between checks for expired offsets."),
     property("offsets.commit.timeout.ms", Groups, millis(1, i32::MAX as i64), Value("5000"), "\"5s\"",
