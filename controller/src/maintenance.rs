@@ -86,13 +86,15 @@ async fn record_evidence(queue: &Queue, members: &Members, active_term: &ActiveT
     loop {
         tokio::time::sleep(EVIDENCE_INTERVAL).await;
         let acknowledged = members.voter_progress();
+        let wall_ms = active_term.median_wall_ms(&timing.image());
         let records = move |image: &Image, liveness: &Liveness| -> Vec<_> {
             voter_progress(image, &acknowledged)
                 .into_iter()
                 .chain(confirmed_removals(image, liveness))
+                .chain(wall_ms.and_then(|now_ms| image.next_clock_record(now_ms)))
                 .collect()
         };
-        // An idle cluster queues no decisions.
+        // An idle cluster queues a decision only once an hour, for the time.
         if records(&timing.image(), &active_term.liveness()).is_empty() {
             continue;
         }

@@ -121,6 +121,7 @@ impl Clock {
 
     /// The time by which a coordinator that started at `started_ms` may expire state with this `lifetime`. It is `None`
     /// while the time is uncertain, and for one lifetime after a correction, because what was stored before looks too old.
+    /// For the corrections that this process has not seen, pass the result to [`vltava_metadata::Image::expiry_time_ms`].
     pub fn expiry_ms(&self, started_ms: i64, lifetime: Duration) -> Option<i64> {
         let now_ms = self.certain_ms().ok()?;
         let is_recent =

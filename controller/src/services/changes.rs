@@ -144,6 +144,7 @@ impl ChangeCollector {
             | Record::LoginSecret(_)
             | Record::Activation(_)
             | Record::UsedEpochs(_)
+            | Record::Clock(_)
             | Record::RemovedTopic(_)
             | Record::RemovalsConfirmed(_) => {}
         }

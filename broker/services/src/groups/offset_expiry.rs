@@ -45,11 +45,13 @@ impl OffsetExpiry {
         output: &mut Output,
     ) {
         let Some(now_ms) = self.state.clock.expiry_ms(self.started_ms, self.retention) else { return };
+        let expiry_ms = image.expiry_time_ms(now_ms, self.retention);
         let Some(readable_retention) = self.state.options.groups.readable_offsets_retention else {
-            groups.expire(now_ms, is_kept, output);
+            groups.expire(expiry_ms, is_kept, output);
             return;
         };
-        groups.expire_after(readable_retention, now_ms, &is_kept, output);
+        let readable_expiry_ms = image.expiry_time_ms(now_ms, readable_retention);
+        groups.expire_after(readable_retention, readable_expiry_ms, &is_kept, output);
         let log_starts = self.take_log_starts();
         let needed = RefCell::new(BTreeSet::new());
         let before = groups.clone();
@@ -59,7 +61,7 @@ impl OffsetExpiry {
             needed.borrow_mut().insert(partition);
             log_starts.get(&partition).is_none_or(|start| committed.offset >= *start)
         };
-        groups.expire(now_ms, |group, key| is_kept(group, key) || may_be_readable(group, key), output);
+        groups.expire(expiry_ms, |group, key| is_kept(group, key) || may_be_readable(group, key), output);
         let needed = needed.into_inner();
         if self.lookup.is_empty() && !needed.is_empty() {
             self.lookup.spawn(look_up(self.state.clone(), needed));

@@ -165,6 +165,7 @@ impl Host for TransactionHost {
         if is_sweep_due
             && let Some(now_ms) = self.log.state.clock.expiry_ms(self.started_ms, self.settings.expiration)
         {
+            let now_ms = self.log.state.image().expiry_time_ms(now_ms, self.settings.expiration);
             transactions.expire(now_ms, &mut output);
             self.is_sweeping = transactions.has_expired_ids(now_ms);
         }

@@ -1,6 +1,7 @@
 //! A metadata image as tables or JSON.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use serde::Serialize;
 use vltava_health::healing::kind_name;
@@ -40,6 +41,8 @@ pub struct ImageView {
     used_epochs: BTreeMap<String, u32>,
     /// The ids of the controllers' latest activations, by their metadata offsets.
     activations: BTreeMap<u64, String>,
+    /// The periods in which the cluster was down or which its clocks skipped, in milliseconds since 1970.
+    clock_gaps_ms: Vec<Range<i64>>,
 }
 
 /// A SCRAM credential without its keys.
@@ -132,6 +135,7 @@ impl From<&Image> for ImageView {
                 .activations()
                 .map(|it| (it.metadata_offset, format!("{:016x}", it.id)))
                 .collect(),
+            clock_gaps_ms: image.clock_gaps_ms().to_vec(),
             removed_topics: image.removed_topics().iter().map(|(_, id)| id.to_string()).collect(),
             used_epochs: image.used_epochs().to_records().map(|it| (it.name, it.leader_epoch)).collect(),
         }
@@ -324,6 +328,7 @@ mod tests {
             Record::RemovedTopic(_) | Record::RemovalsConfirmed(_) => "removed_topics",
             Record::UsedEpochs(_) => "used_epochs",
             Record::Activation(_) => "activations",
+            Record::Clock(_) => "clock_gaps_ms",
             // Secrets are never printed.
             Record::LoginSecret(_) => return None,
         })

@@ -248,6 +248,7 @@ fn kind(record: &MetadataRecord) -> &'static str {
         Some(Record::MirroredTopic(_)) => "mirrored topic",
         Some(Record::Healing(_)) => "healing",
         Some(Record::Activation(_)) => "activation",
+        Some(Record::Clock(_)) => "clock",
         Some(Record::RemovedTopic(_)) => "removed topic",
         Some(Record::RemovalsConfirmed(_)) => "removals confirmed",
         Some(Record::UsedEpochs(_)) => "used epochs",

@@ -102,6 +102,7 @@ impl TouchedKeys {
             | Record::Healing(_)
             | Record::Activation(_)
             | Record::UsedEpochs(_)
+            | Record::Clock(_)
             | Record::RemovedTopic(_)
             | Record::RemovalsConfirmed(_) => {}
             Record::MirroredTopic(record) => self.topics.extend(TopicId::from_slice(&record.topic_id)),

@@ -5,8 +5,8 @@ use vltava_model::{
     BrokerEpoch, ClusterId, Level, MetadataOffset, NodeId, ProducerId, TopicId, TopicPartition,
 };
 use vltava_proto::v1::{
-    ActivationRecord, BrokerRemovedRecord, ClusterRecord, ConfigRecord, FeatureRecord, HealingRecord,
-    LevelRecord, LoginSecretRecord, MetadataRecord, MirrorRemovedRecord, ProducerIdsRecord,
+    ActivationRecord, BrokerRemovedRecord, ClockRecord, ClusterRecord, ConfigRecord, FeatureRecord,
+    HealingRecord, LevelRecord, LoginSecretRecord, MetadataRecord, MirrorRemovedRecord, ProducerIdsRecord,
     RemovalsConfirmedRecord, RemovedTopicRecord, ScramRemovedRecord, TopicRecord, TopicRemovedRecord,
     TopicStateRecord, UsedEpochsRecord, metadata_record::Record,
 };
@@ -79,6 +79,10 @@ pub fn used_epochs(record: UsedEpochsRecord) -> MetadataRecord {
 
 pub fn activation(record: ActivationRecord) -> MetadataRecord {
     wrap(Record::Activation(record))
+}
+
+pub fn clock(record: ClockRecord) -> MetadataRecord {
+    wrap(Record::Clock(record))
 }
 
 /// A topic that is deleted and kept or, without a deletion, restored.

@@ -5,7 +5,7 @@
 //! own record), deleted topics likewise, the partitions of unfinished topics, configs by target and name,
 //! producer ids, the login secret, access control lists, users by name and mechanism, quotas by entity and
 //! key, manifests by partition, the remote store, mirrors by name, mirrored topics by id, self-healing,
-//! removed topics by offset, used epochs by name. It knows no file and no transport.
+//! removed topics by offset, used epochs by name, activations, the time. It knows no file and no transport.
 
 use vltava_model::{MetadataOffset, TopicPartition};
 use vltava_proto::v1::{MetadataRecord, MetadataSnapshot, metadata_record::Record};
@@ -45,6 +45,7 @@ impl Image {
         records.extend(self.removed_topics.iter().map(|(offset, id)| record::removed_topic(id, offset)));
         records.extend(self.used_epochs.to_records().map(record::used_epochs));
         records.extend(self.activations().map(record::activation));
+        records.extend(self.clock_history.as_ref().map(|history| history.to_record()));
         MetadataSnapshot { offset: self.offset.get(), records }
     }
 

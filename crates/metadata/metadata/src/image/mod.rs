@@ -6,6 +6,7 @@
 mod access;
 mod activations;
 mod brokers;
+mod clock_history;
 mod cluster;
 mod configs;
 mod convert;
@@ -75,6 +76,7 @@ vltava_model::send_and_sync! {
         pub(crate) removed_topics: RemovedTopics,
         pub(crate) used_epochs: UsedEpochs,
         pub(crate) activations: activations::Activations,
+        pub(crate) clock_history: Option<Arc<clock_history::ClockHistory>>,
         /// Readers keep an index of it, and compare the pointer to see whether that is still valid.
         pub(crate) access: Arc<AccessImage>,
     }
@@ -199,6 +201,7 @@ impl Image {
                 Ok(())
             }
             Record::Activation(record) => self.replay_activation(record),
+            Record::Clock(record) => self.replay_clock(record),
             Record::TopicState(record) => self.replay_topic_state(record, source),
             Record::Partition(record) => {
                 let level = self.level();
