@@ -154,3 +154,61 @@ fn a_lone_node_keeps_committed_offsets_after_its_clock_jumped_and_asks_for_a_res
     let health = cluster.cli(&["cluster", "health"]).out;
     assert!(health.contains("restart broker 1") && !health.contains("behind the others"), "{health}");
 }
+
+/// A node whose groups `ended` and `paused` have no members. The offset of `ended` is below its log's start.
+fn with_idle_groups(extra: &str) -> Cluster {
+    let cluster = Cluster::with(ClusterOptions {
+        nodes: vec![Role::Both],
+        extra: format!("offsets.retention.check.interval.ms = 100\n{extra}"),
+        clocks: Clocks::Shifted,
+        ..ClusterOptions::default()
+    });
+    for (topic, group) in [("orders", "paused"), ("trimmed", "ended")] {
+        create(&cluster, topic, "1", &["retention.ms=-1"]);
+        produce(&cluster, topic);
+        cluster.cli(&["consume", topic, "--group", group, "--from-beginning", "--max-messages", "1"]).ok();
+    }
+    cluster.cli(&["topics", "delete-records", "trimmed", "--partition", "0", "--before-offset", "50"]).ok();
+    cluster
+}
+
+/// Restarts the only node with its clock this many days ahead.
+fn restart_on_day(cluster: &mut Cluster, day: i64) {
+    // No request shows the recorded time, which the controller checks every five seconds.
+    std::thread::sleep(std::time::Duration::from_secs(8));
+    cluster.terminate(1);
+    cluster.shift_clock(1, day * 86_400);
+    cluster.spawn(1);
+    cluster.wait_ready();
+}
+
+/// Waits until exactly these of the two groups exist.
+fn wait_for_groups(cluster: &Cluster, expected: &[&str]) {
+    cluster.eventually("the groups to be listed", || {
+        let listed = cluster.cli(&["groups", "list"]);
+        let found: Vec<&str> =
+            ["ended", "paused"].into_iter().filter(|group| listed.out.contains(*group)).collect();
+        if listed.code == Some(0) && found == expected { Ok(()) } else { Err(format!("{listed:?}")) }
+    });
+}
+
+#[test]
+fn after_a_week_only_offsets_below_the_log_start_expire() {
+    let mut cluster = with_idle_groups("");
+    restart_on_day(&mut cluster, 4);
+    restart_on_day(&mut cluster, 8);
+    wait_for_groups(&cluster, &["paused"]);
+    // Nothing shows that a check has kept the offset, so this waits for ten of them.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    wait_for_groups(&cluster, &["paused"]);
+}
+
+#[test]
+fn offsets_survive_a_restart_that_corrects_a_slow_clock() {
+    let mut cluster = with_idle_groups("offsets.retention.minutes = 10080");
+    restart_on_day(&mut cluster, 400);
+    restart_on_day(&mut cluster, 404);
+    wait_for_groups(&cluster, &["ended", "paused"]);
+    restart_on_day(&mut cluster, 408);
+    wait_for_groups(&cluster, &[]);
+}
