@@ -1,5 +1,6 @@
 //! The errors that applications have to tolerate. Add one only if a round has shown it with the source that it
-//! names, and keep the entry as narrow as that evidence.
+//! names, and keep the entry as narrow as that evidence. That Kafka causes a loss, a skip or a hang excuses it only
+//! in a round against Kafka.
 
 use self::Occasion::{Always, During, OlderThanTopic};
 use super::application::Application;
@@ -11,8 +12,9 @@ use crate::clients::Library::{self, *};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Source {
-    /// Kafka 4.4 causes it, so Vltava may too.
-    Kafka,
+    /// The library reports a failure that no broker can avoid, as Kafka 4.4 shows. The application can repeat its
+    /// call, and nothing is lost or skipped.
+    Client,
     /// Kafka 4.4 causes it, but nothing in the protocol requires that, so Vltava may not.
     OnlyKafka,
     /// The manual documents it for a gRPC client, which Kafka does not have.
@@ -32,7 +34,7 @@ pub enum Target {
 impl Source {
     fn applies_to(self, target: Target) -> bool {
         match self {
-            Self::Kafka | Self::Manual => true,
+            Self::Client | Self::Manual => true,
             Self::OnlyKafka => target == Target::Kafka,
             Self::EarlierRelease => target == Target::UpgradedVltava,
         }
@@ -58,9 +60,12 @@ pub struct KnownError {
     pub reason: &'static str,
 }
 
+/// With it, a consumer would have reset its position.
+const MISSING_OFFSET: &str = "but fetched None";
+
 const KNOWN_ERRORS: &[KnownError] = &[
     KnownError {
-        source: Source::Kafka,
+        source: Source::Client,
         libraries: &[Librdkafka, Librdkafka2020, KafkaGo],
         workloads: &[Member, Standalone],
         occasion: Always,
@@ -68,15 +73,15 @@ const KNOWN_ERRORS: &[KnownError] = &[
         reason: "it leaves it to the application to repeat a commit or an offset fetch when the coordinator moves",
     },
     KnownError {
-        source: Source::Kafka,
+        source: Source::OnlyKafka,
         libraries: &[Aiokafka],
         workloads: &[Standalone],
         occasion: Always,
-        texts: &["but fetched None"],
+        texts: &[MISSING_OFFSET],
         reason: "it ignores the group's error in an offset fetch, and takes a moved coordinator for a missing offset",
     },
     KnownError {
-        source: Source::Kafka,
+        source: Source::Client,
         libraries: &[Aiokafka],
         workloads: &[Member],
         occasion: During(AddPartitions),
@@ -84,7 +89,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
         reason: "it rejoins in the background, and sends a concurrent commit with the old generation",
     },
     KnownError {
-        source: Source::Kafka,
+        source: Source::Client,
         libraries: &[Kafkajs],
         workloads: &[Transactional],
         occasion: Always,
@@ -97,7 +102,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
         reason: "it does not repeat the request that ends a transaction when the coordinator moves",
     },
     KnownError {
-        source: Source::Kafka,
+        source: Source::Client,
         libraries: &[Librdkafka2020],
         workloads: &[Member],
         occasion: Always,
@@ -105,7 +110,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
         reason: "it reports a coordinator lookup that a stopping broker did not answer, although it repeats it",
     },
     KnownError {
-        source: Source::Kafka,
+        source: Source::Client,
         libraries: &[KafkaPython2020],
         workloads: &[Member],
         occasion: Always,
@@ -113,7 +118,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
         reason: "it can lose its membership when the coordinator moves, which fails its next commit",
     },
     KnownError {
-        source: Source::Kafka,
+        source: Source::Client,
         libraries: &[FranzGo],
         workloads: &[Producer, Transactional],
         occasion: During(Recreate),
@@ -121,7 +126,7 @@ const KNOWN_ERRORS: &[KnownError] = &[
         reason: "it refuses to write to a recreated topic",
     },
     KnownError {
-        source: Source::Kafka,
+        source: Source::OnlyKafka,
         libraries: &[Librdkafka, Java2020],
         workloads: &[Producer, Transactional],
         occasion: OlderThanTopic,
@@ -212,6 +217,14 @@ const KNOWN_ERRORS: &[KnownError] = &[
         texts: &[HANG],
         reason: "it can hang after a stopping node of release 0.5.0 has refused or reset its connection",
     },
+    KnownError {
+        source: Source::EarlierRelease,
+        libraries: &[Aiokafka],
+        workloads: &[Standalone],
+        occasion: During(Upgrade),
+        texts: &[MISSING_OFFSET],
+        reason: "it ignores the group's error in an offset fetch, which release 0.6.0 does not repeat in the partitions",
+    },
 ];
 
 pub fn find(
@@ -232,4 +245,18 @@ pub fn find(
             }
             && known.texts.iter().any(|text| error.contains(text))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn this_release_may_cause_no_skip_and_no_hang() {
+        for known in KNOWN_ERRORS.iter().filter(|known| known.source.applies_to(Target::Vltava)) {
+            let excuses =
+                |error: &str| known.texts.iter().any(|text| error.contains(*text) || text.contains(error));
+            assert!(!excuses(HANG) && !excuses(MISSING_OFFSET), "{}", known.reason);
+        }
+    }
 }
