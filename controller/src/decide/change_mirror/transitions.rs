@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use vltava_metadata::{Mirror, MirroredTopic, MissedRange, TopicImage, record};
-use vltava_model::{ErrorCode, Level, MirrorState, TopicId};
+use vltava_model::{ErrorCode, LeaderEpoch, Level, MirrorState, TopicId};
 use vltava_proto::v1::{
     LateWritesReport, MetadataRecord, MirrorTransition, MirroredTopicRecord, MissedOffsetsReport,
 };
@@ -47,7 +47,7 @@ pub(super) fn apply(
             let target = if transition.cuts.is_empty() { &mut epochs } else { &mut records };
             target.extend(match after.state {
                 MirrorState::Promoted => takeover::leader_epochs(view, topic),
-                _ => new_leader_epochs(topic),
+                _ => new_leader_epochs(topic, LeaderEpoch::ZERO),
             });
         }
     }
