@@ -88,7 +88,7 @@ pub struct Directories {
     /// Orders the writes of broker epochs and metadata positions.
     storing_evidence: Mutex<()>,
     /// Whether the feature level allows checkpoints with durable ends.
-    has_durable_ends: Arc<AtomicBool>,
+    has_durable_ends: AtomicBool,
     failed: watch::Sender<BTreeSet<DirectoryId>>,
     tails: TailBudget,
     indexes: IndexCache,

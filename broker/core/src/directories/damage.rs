@@ -85,6 +85,7 @@ impl Directories {
     /// opened empty. None of its writes may be in flight.
     pub fn recreate_replica(&self, id: DirectoryId, partition: TopicPartition) -> Result<(), RecreateError> {
         let journal = self.journal(id).ok_or(RecreateError::Journal)?;
+        self.remove_durable_ends(id, &[partition])?;
         journal_deletion(&journal, &[partition]).map_err(|_| RecreateError::Journal)?;
         lock(&self.frames).remove(&(id, partition));
         self.forget_synced(partition);
@@ -101,7 +102,6 @@ impl Directories {
             return Err(error.into());
         }
         drop(points);
-        self.remove_durable_ends(id, &[partition])?;
         Ok(self.journal_recreation(partition, id, Offset::ZERO)?)
     }
 }

@@ -46,6 +46,13 @@ impl Directories {
             by_directory.entry(*id).or_default().push(*partition);
         }
         for (id, partitions) in &by_directory {
+            if let Err(error) = self.remove_durable_ends(*id, partitions) {
+                tracing::warn!(
+                    directory = %self.path(*id).display(), %error,
+                    "cannot remove the durable ends of deleted replicas: if one is assigned to this broker again, it may \
+                     be treated as corrupted. Check the disk and its free space"
+                );
+            }
             self.try_journal_deletion(partitions, *id);
             lock(&self.removed).extend(partitions.iter().map(|partition| (*id, *partition)));
             let mut synced = lock(&self.get(*id).synced.ends);
@@ -129,16 +136,16 @@ impl Directories {
         }
     }
 
-    /// Durably removes the partitions' recovery points and durable ends. Otherwise an empty replica that is placed
-    /// here later would appear to have lost records.
+    /// Durably removes the partitions' recovery points. Otherwise an empty replica that is placed here later
+    /// would appear to have lost records.
     fn remove_recovery_points(&self, id: DirectoryId, partitions: &[TopicPartition]) {
         let directory = self.get(id);
         let mut points = directory.points.lock();
         let removed = partitions.iter().filter(|partition| points.known.remove(partition).is_some()).count();
-        let is_unchanged = removed == 0 || points.source == CheckpointSource::Lost;
-        let written = if is_unchanged { Ok(()) } else { points.write(&*directory.storage, &directory.path) };
-        drop(points);
-        if let Err(error) = written.and(self.remove_durable_ends(id, partitions)) {
+        if removed == 0 || points.source == CheckpointSource::Lost {
+            return;
+        }
+        if let Err(error) = points.write(&*directory.storage, &directory.path) {
             tracing::warn!(
                 directory = %directory.path.display(), %error,
                 "cannot remove the recovery points of deleted replicas: if one is assigned to this broker \

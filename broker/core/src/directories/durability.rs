@@ -33,11 +33,12 @@ impl Directories {
         let moved = self.make_durable(id, partition, log, journaling)?;
         let offset = log.log_end();
         // No truncation removes a record in the epoch in which it was written.
-        if let Some(epoch) =
-            offset.get().checked_sub(1).and_then(|last| log.epochs().epoch_of(Offset::new(last)))
-        {
-            self.record_durable_end(id, partition, DurableEnd { epoch, offset });
-        }
+        let epoch = offset.get().checked_sub(1).and_then(|last| log.epochs().epoch_of(Offset::new(last)));
+        self.record_durable_end(
+            id,
+            partition,
+            epoch.map_or(DurableEnd::ZERO, |epoch| DurableEnd { epoch, offset }),
+        );
         self.finish_recovery(id, partition);
         Ok(moved)
     }

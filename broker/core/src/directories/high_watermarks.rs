@@ -4,7 +4,7 @@
 //! follower recognises a leader that lacks them. By a durable end, recovery tells corruption from a torn write.
 //!
 //! A stale high watermark is harmless. A durable end of a deleted log would make its successor look corrupted, so it is
-//! removed durably, together with the recovery point.
+//! removed durably.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -72,16 +72,15 @@ fn get_epoch(bytes: &mut &[u8]) -> Option<LeaderEpoch> {
 }
 
 impl PartitionCheckpoint<StoredOffsets> {
-    pub(super) fn raise_durable_end(&self, partition: TopicPartition, end: DurableEnd) {
+    /// Changes the durable end of a log that has one. A checkpoint may still report a log that is being deleted, and must
+    /// not give it a new one.
+    pub(super) fn change_durable_end(
+        &self,
+        partition: TopicPartition,
+        change: impl FnOnce(DurableEnd) -> DurableEnd,
+    ) {
         self.update(partition, |stored| {
-            let stored = stored.unwrap_or_default();
-            Some(StoredOffsets { durable_end: stored.durable_end.max(Some(end)), ..stored })
-        });
-    }
-
-    pub(super) fn forget_durable_end(&self, partition: TopicPartition) {
-        self.update(partition, |stored| {
-            Some(StoredOffsets { watermark: Some(stored?.watermark?), durable_end: None })
+            stored.map(|stored| StoredOffsets { durable_end: stored.durable_end.map(change), ..stored })
         });
     }
 }
@@ -106,11 +105,15 @@ impl Directories {
     /// As [`Self::record_watermark`]. Older evidence than the recorded one is ignored.
     pub fn record_durable_end(&self, id: DirectoryId, partition: TopicPartition, end: DurableEnd) {
         if self.has_durable_ends.load(Ordering::Relaxed) {
-            self.get(id).watermarks.raise_durable_end(partition, end);
+            self.get(id).watermarks.update(partition, |stored| {
+                let stored = stored.unwrap_or_default();
+                Some(StoredOffsets { durable_end: stored.durable_end.max(Some(end)), ..stored })
+            });
         }
     }
 
-    /// Durably removes the durable ends of logs that are deleted.
+    /// Durably removes the entries of logs before their deletion is journaled. A durable end then always belongs to a log that
+    /// was created after the deletion.
     pub(super) fn remove_durable_ends(
         &self,
         id: DirectoryId,
@@ -118,7 +121,7 @@ impl Directories {
     ) -> io::Result<()> {
         let directory = self.get(id);
         for partition in partitions {
-            directory.watermarks.forget_durable_end(*partition);
+            directory.watermarks.update(*partition, |_| None);
         }
         directory.watermarks.save_with_reserve(&*directory.storage, &directory.path)
     }

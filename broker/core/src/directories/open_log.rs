@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use vltava_commitlog::durability::{RecoveredBody, RecoveredFrame};
+use vltava_commitlog::durability::{DurableEnd, RecoveredBody, RecoveredFrame};
 use vltava_commitlog::log::{
     Log, LogConfig, LogContext, NewerFormat, RecoveryError, RecoveryInput, ScanMode,
 };
@@ -130,7 +130,8 @@ impl Directories {
         // would look like lost records.
         self.correct_recovery_point(id, partition, &log)?;
         if durable_end.is_some_and(|end| end.offset > log.log_end()) {
-            self.remove_durable_ends(id, &[partition])?;
+            directory.watermarks.change_durable_end(partition, |_| DurableEnd::ZERO);
+            directory.watermarks.save_with_reserve(&*directory.storage, &directory.path)?;
         }
         let has_returned = lock(&self.removed).contains(&(id, partition));
         let last = frames.last().map(|frame| &frame.body);

@@ -7,13 +7,14 @@ use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
 use vltava_commitlog::directory::{DirectoryError, LastShutdown, LogDirectory};
-use vltava_commitlog::durability::{Journal, JournalOptions, RecoverError};
+use vltava_commitlog::durability::{DurableEnd, Journal, JournalOptions, RecoverError};
 use vltava_commitlog::log::{IndexCache, TailBudget};
 use vltava_model::{ClusterId, DirectoryId, NodeId};
 use vltava_storage::{FilePool, Storage};
 use vltava_threads::lock;
 
 use super::damage::discard_journal;
+use super::high_watermarks::StoredOffsets;
 use super::partition_checkpoint::PartitionCheckpoint;
 use super::recovery_points::{RecoveryPoints, SharedRecoveryPoints};
 use super::revert_evidence::RevertEvidence;
@@ -74,7 +75,7 @@ impl Directories {
             removed: Mutex::default(),
             unknown: Mutex::default(),
             storing_evidence: Mutex::default(),
-            has_durable_ends: Arc::default(),
+            has_durable_ends: AtomicBool::new(false),
             failed,
             tails: TailBudget::new(input.tail_bytes),
             indexes: IndexCache::new(input.index_cache_bytes),
@@ -134,13 +135,15 @@ impl Directories {
             let path = path.clone();
             move |source| DirectoryError::Io { action, path, source }
         };
-        let watermarks = Arc::new(PartitionCheckpoint::read(&**storage, &path));
+        let watermarks = Arc::new(PartitionCheckpoint::<StoredOffsets>::read(&**storage, &path));
         let partitions = handle.partitions().map_err(disk("list"))?;
         let mut recovered = match Journal::recover(&**storage, &handle.journal_path()) {
             Err(error @ RecoverError::Corrupt { .. }) => {
                 discard_journal(&handle, &error).map_err(disk("discard the journal in"))?;
                 // An operator who removes a marker gives up the records that only the journal had.
-                partitions.iter().for_each(|partition| watermarks.forget_durable_end(*partition));
+                for partition in &partitions {
+                    watermarks.change_durable_end(*partition, |_| DurableEnd::ZERO);
+                }
                 Journal::recover(&**storage, &handle.journal_path())?
             }
             recovered => recovered?,
@@ -153,7 +156,6 @@ impl Directories {
             storage: storage.clone(),
             synced: synced.clone(),
             watermarks: watermarks.clone(),
-            has_durable_ends: self.has_durable_ends.clone(),
             failed: self.failed.clone(),
         };
         let options = JournalOptions {

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use tokio::sync::watch;
@@ -29,15 +28,15 @@ pub(super) struct DirectoryObserver {
     pub(super) storage: Arc<dyn Storage>,
     pub(super) synced: Arc<SyncedOffsets>,
     pub(super) watermarks: Arc<PartitionCheckpoint<StoredOffsets>>,
-    pub(super) has_durable_ends: Arc<AtomicBool>,
     pub(super) failed: watch::Sender<BTreeSet<DirectoryId>>,
 }
 
 impl JournalObserver for DirectoryObserver {
     fn synced(&self, partition: TopicPartition, end: Offset, append_epoch: Option<LeaderEpoch>) {
         lock(&self.synced.ends).insert(partition, end);
-        if let Some(epoch) = append_epoch.filter(|_| self.has_durable_ends.load(Ordering::Relaxed)) {
-            self.watermarks.raise_durable_end(partition, DurableEnd { epoch, offset: end });
+        if let Some(epoch) = append_epoch {
+            self.watermarks
+                .change_durable_end(partition, |known| known.max(DurableEnd { epoch, offset: end }));
         }
     }
 
@@ -73,7 +72,7 @@ impl Directories {
     pub fn forget_synced(&self, partition: TopicPartition) {
         for directory in self.all.values() {
             lock(&directory.synced.ends).remove(&partition);
-            directory.watermarks.forget_durable_end(partition);
+            directory.watermarks.change_durable_end(partition, |_| DurableEnd::ZERO);
         }
     }
 

@@ -108,7 +108,7 @@ pub(super) fn run(input: &[u8]) {
     let clean = flags & 8 != 0;
     let storage = disk(&files);
     let scan = if flags & 16 != 0 { ScanMode::All } else { ScanMode::Needed };
-    let input = RecoveryInput { recovery_point, clean, scan, now_ms: NOW_MS, frames: Vec::new() };
+    let input = RecoveryInput { recovery_point, clean, scan, now_ms: NOW_MS, ..RecoveryInput::default() };
     open_and_use(&storage, input);
 }
 

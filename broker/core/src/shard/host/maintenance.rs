@@ -52,12 +52,13 @@ impl Host {
     /// because each of its fsyncs moves its recovery point.
     fn record_durable_end(&self, turn: &Turn<'_>) {
         let offsets = self.machine.offsets();
-        if let Some(epoch) = self.machine.matched_in()
-            && offsets.durable_end > offsets.log_start
-            && self.assign.config.is_synced()
-            && !self.is_stopped()
-        {
-            let end = DurableEnd { epoch, offset: offsets.durable_end };
+        let end = match self.machine.matched_in() {
+            Some(epoch) if offsets.durable_end > offsets.log_start && self.assign.config.is_synced() => {
+                DurableEnd { epoch, offset: offsets.durable_end }
+            }
+            _ => DurableEnd::ZERO,
+        };
+        if !self.is_stopped() {
             turn.state.directories.record_durable_end(self.directory, self.partition, end);
         }
     }

@@ -12,3 +12,8 @@ pub struct DurableEnd {
     pub epoch: LeaderEpoch,
     pub offset: Offset,
 }
+
+impl DurableEnd {
+    /// It holds for every log.
+    pub const ZERO: Self = Self { epoch: LeaderEpoch::ZERO, offset: Offset::ZERO };
+}

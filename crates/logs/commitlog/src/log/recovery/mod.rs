@@ -39,7 +39,7 @@ use super::producers::Producers;
 use super::segment::{Segment, remove_files};
 use super::state_file::{self, LogState, StateMark};
 use super::truncation_history::TruncationHistory;
-use crate::durability::{DurableEnd, RecoveredFrame};
+use crate::durability::{DurableEnd, RecoveredBody, RecoveredFrame};
 use inventory::Inventory;
 use plan::{RecoveryPlan, StoredLog};
 
@@ -143,6 +143,14 @@ pub(crate) fn recover(
     config: &LogConfig,
     input: RecoveryInput,
 ) -> Result<RecoveredLog, RecoveryError> {
+    // A log's durable end is removed before its deletion is journaled, so the frames of its successor are missing.
+    if input.frames.last().is_some_and(|frame| matches!(frame.body, RecoveredBody::Delete))
+        && input.durable_end.is_some_and(|end| end.offset > Offset::ZERO)
+    {
+        return Err(
+            Damage::of_file(location.dir.clone(), "the journal has lost the log's newest frames").into()
+        );
+    }
     let mut inventory = match Inventory::of(location) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             location.with_reserve(|| location.storage.create_dir_all(&location.dir))?;
