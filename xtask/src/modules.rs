@@ -18,6 +18,7 @@ const OTHER_SOURCES: [&str; 5] =
 const LAYERS: &[&[&str]] = &[
     &[
         "admission",
+        "batch_admission",
         "channel",
         "client_metrics",
         "clock",
@@ -33,6 +34,7 @@ const LAYERS: &[&[&str]] = &[
         "move_queue",
         "options",
         "rate_limiter",
+        "recent_map",
         "remote_store",
         "replication_window",
         "registration",

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`state`] | state that all parts share |
 //! | [`admission`] | whether clients are served |
+//! | [`batch_admission`] | whether a producer's batch is appended |
 //! | [`connectivity`], [`links`] | detection of isolation, and of slow or unreachable brokers |
 //! | [`registration`] | identity and addresses, as registered with the controller |
 //! | [`shard`] | the threads that own partitions |
@@ -23,9 +24,11 @@
 //! | [`connections`], [`request_memory`] | the limits on client connections and on the memory for their requests |
 //! | [`client_metrics`] | the metrics that Kafka's clients push |
 //! | [`channel`], [`wake_set`] | gRPC channels to other brokers, wake-ups of waiting tasks |
+//! | [`recent_map`] | a map that forgets its oldest entries |
 //! | [`remote_store`], [`tier_state`] | the object store, and each partition's state in it |
 
 pub mod admission;
+pub mod batch_admission;
 pub mod channel;
 pub mod client_metrics;
 pub mod clock;
@@ -47,6 +50,7 @@ pub mod options;
 pub mod peers;
 pub mod quorum;
 pub mod rate_limiter;
+pub mod recent_map;
 pub mod registration;
 pub mod remote_store;
 pub mod replication;

@@ -4,27 +4,23 @@
 //! Only the reconciler writes the image and the partitions; everything else reads snapshots.
 
 pub mod consumed_offsets;
-pub mod outstanding_batches;
-mod recent_map;
-pub mod refused_batches;
 pub mod schema_cache;
 pub mod verified_partitions;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use consumed_offsets::ConsumedOffsets;
-use outstanding_batches::{OutstandingBatches, wait_after_refusal};
-use refused_batches::RefusedBatches;
 use schema_cache::SchemaCache;
 use tokio::sync::watch;
 use verified_partitions::VerifiedPartitions;
 use vltava_access::Access;
 use vltava_metadata::Image;
-use vltava_model::batch::ProducerStamp;
+use vltava_model::batch::BatchHeader;
 use vltava_model::configs::BrokerLimits;
 use vltava_model::configs::TopicConfig;
+use vltava_model::locking::MutexExt;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{
     BrokerEpoch, ClusterId, DirectoryId, ErrorCode, IncarnationId, MetadataOffset, NodeId, Refusal, TopicId,
@@ -33,6 +29,7 @@ use vltava_model::{
 use vltava_transport::{ConnectionLimits, OpenConnections, WindowBudget};
 
 use crate::admission::{Admission, AdmissionPhase};
+use crate::batch_admission::{BatchAdmission, BatchSequence, TopicKey};
 use crate::channel::RequestWindows;
 use crate::client_metrics::ClientMetrics;
 use crate::clock::Clock;
@@ -88,8 +85,7 @@ vltava_model::send_and_sync! {
         pub links: Arc<Links>,
         /// Partitions led here that are known to be part of a transaction.
         pub verified_partitions: VerifiedPartitions,
-        pub refused_batches: RefusedBatches,
-        pub outstanding_batches: OutstandingBatches,
+        pub batch_admission: Mutex<BatchAdmission>,
         /// Offsets that retention waits for, as of its last run.
         pub consumed: ArcSwap<ConsumedOffsets>,
         pub schemas: SchemaCache,
@@ -163,8 +159,7 @@ impl BrokerState {
             peers: Peers::new(options.node_id, options.dialer.clone(), image.clone(), links.clone()),
             links,
             verified_partitions: VerifiedPartitions::default(),
-            refused_batches: RefusedBatches::default(),
-            outstanding_batches: OutstandingBatches::default(),
+            batch_admission: Mutex::default(),
             consumed: ArcSwap::default(),
             schemas: SchemaCache::default(),
             metrics: BrokerMetrics::default(),
@@ -193,10 +188,13 @@ impl BrokerState {
         Ok(state)
     }
 
-    /// See [`OutstandingBatches::record_refusal`].
-    pub fn record_refused_batch(&self, partition: TopicPartition, stamp: ProducerStamp, is_retriable: bool) {
-        let wait = wait_after_refusal(is_retriable, self.limits().producer_expiration);
-        self.outstanding_batches.record_refusal(partition, stamp, wait, std::time::Instant::now());
+    /// Keeps a producer's later batches from overtaking one that its shard did not append.
+    pub fn record_refused_batch(&self, partition: TopicPartition, batch: &BatchHeader, code: ErrorCode) {
+        if let Some(batch) = BatchSequence::of(batch) {
+            let topic = TopicKey::Id(partition.topic);
+            let now = std::time::Instant::now();
+            self.batch_admission.locked().record_refusal(topic, partition.partition, batch, code, now);
+        }
     }
 
     pub fn limits(&self) -> BrokerLimits {

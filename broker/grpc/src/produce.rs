@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::{Status, Streaming};
+use vltava_broker_core::batch_admission::{BatchSequence, ClientKind};
 use vltava_broker_core::request_memory::MemoryPermit;
 use vltava_broker_core::requests::append::{self, Append};
 use vltava_broker_core::requests::membership::{self, Membership};
 use vltava_broker_core::requests::{Caller, Operation, target};
 use vltava_broker_core::shard::command::Acks;
 use vltava_broker_core::state::BrokerState;
-use vltava_broker_core::state::refused_batches::BatchSequence;
 use vltava_broker_services::transactions::{TransactionCoordinators, admission};
 use vltava_coordinator::transactions::Producer;
 use vltava_model::access::QuotaKey;
@@ -49,11 +49,11 @@ impl PendingAppend {
     fn new(
         state: &BrokerState,
         request: &ProduceRequest,
-        mut append: append::PendingAppend,
+        append: append::PendingAppend,
         sequence: Option<BatchSequence>,
     ) -> Self {
         if let Ok(topic) = topic_ref(&request.topic_id, &request.topic) {
-            append = append.with_sequence(state, topic, PartitionIndex::new(request.partition), sequence);
+            append.record_refusal(state, topic, PartitionIndex::new(request.partition), sequence);
         }
         Self { correlation_id: request.correlation_id, aborts: aborts(request), append }
     }
@@ -86,13 +86,12 @@ fn aborts(request: &ProduceRequest) -> &'static [ErrorCode] {
 }
 
 /// Returns `None` without a valid producer. The append reports an invalid one.
-fn batch_sequence(stream: Option<u64>, request: &ProduceRequest) -> Option<BatchSequence> {
-    let route = (stream, &request.topic_id, &request.topic, request.partition);
+fn batch_sequence(request: &ProduceRequest) -> Option<BatchSequence> {
     match request.payload.as_ref()? {
-        Payload::Batch(batch) => BatchSequence::of_batch(route, batch),
+        Payload::Batch(batch) => BatchSequence::peek(batch),
         Payload::Records(records) => {
             let stamp = plain::producer(records).ok()??;
-            Some(BatchSequence::new(route, stamp, records.len().try_into().ok()?))
+            Some(BatchSequence { stamp, records: records.len().try_into().ok()? })
         }
     }
 }
@@ -108,7 +107,7 @@ pub async fn append_once(
     memory.apply_quota(caller, length(request.payload.as_ref())).await;
     await_metadata(state, caller, &request.topic_id, &request.topic, Some(request.partition)).await;
     let now = Instant::now();
-    let sequence = batch_sequence(None, &request);
+    let sequence = batch_sequence(&request);
     let payload = request.payload.take();
     let _shared_permit = memory.take_or_acquire(state, length(payload.as_ref())).await;
     let append = match prepare_append(transactions, caller, &request, payload.as_ref()).await {
@@ -146,7 +145,6 @@ pub async fn stream(
 ) {
     let state = &transactions.state;
     let bytes = Arc::new(Semaphore::new(STREAM_KIB_MAX as usize));
-    let stream = Caller::next_connection();
     let mut logged_out = std::pin::pin!(login::end(&caller));
     loop {
         // Reserve a slot first: a request that was read must be submitted, and one that was submitted must
@@ -170,7 +168,7 @@ pub async fn stream(
                 return;
             }
         };
-        let sequence = batch_sequence(Some(stream), &request);
+        let sequence = batch_sequence(&request);
         let payload = request.payload.take();
         let length = length(payload.as_ref());
         memory.release_buffer(&mut inbound, length);
@@ -228,6 +226,7 @@ async fn prepare_append<'a>(
         timeout: Duration::from_millis(request.timeout_ms.into()),
         expected_epoch: request.leader_epoch.map(LeaderEpoch::new),
         transaction: None,
+        client: ClientKind::TransactionsV2,
     };
     if request.transactional_id.is_empty() {
         return Ok(append);

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use vltava_broker_core::batch_admission::{BatchSequence, ClientKind};
 use vltava_broker_core::requests::append::{self, Append, AppendFailure, AppendResult};
 use vltava_broker_core::requests::membership::Membership;
 use vltava_broker_core::requests::{Operation, TopicRef, target};
 use vltava_broker_core::shard::command::Acks;
-use vltava_broker_core::state::refused_batches::BatchSequence;
 use vltava_broker_services::transactions::admission;
 use vltava_coordinator::TransactionalId;
 use vltava_coordinator::transactions::Producer;
@@ -26,6 +26,8 @@ use super::fields::{self, offset};
 use super::handled_errors::in_doubt_code;
 use super::metadata;
 
+/// The version of Kafka 2.4, which also lets a client name its software (KIP-511).
+const KAFKA_2_4: i16 = 8;
 /// The first version that names topics by id.
 const BY_ID: i16 = 13;
 /// The first version that has an error for transactions that can only be aborted.
@@ -142,8 +144,7 @@ async fn submit_all(
         let mut partitions = Vec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             let transaction = memberships.next();
-            let route = (context.caller.connection, requested.id, requested.name, data.index);
-            let sequence = data.records.as_ref().and_then(|batch| BatchSequence::of_batch(route, batch));
+            let sequence = data.records.as_deref().and_then(BatchSequence::peek);
             let pending = match &acks {
                 Ok(acks) => {
                     let how = (*acks, timeout, transaction);
@@ -154,7 +155,8 @@ async fn submit_all(
             };
             let index = PartitionIndex::new(data.index.max(0).cast_unsigned());
             let sequence = sequence.filter(|_| data.index >= 0);
-            partitions.push((data.index, pending.with_sequence(&context.state, requested, index, sequence)));
+            pending.record_refusal(&context.state, requested, index, sequence);
+            partitions.push((data.index, pending));
         }
         topics.push(TopicAppends { partitions, id: topic.topic_id, name: topic.name });
     }
@@ -179,10 +181,23 @@ async fn submit(
         timeout: timeout.max(Duration::from_millis(1)),
         expected_epoch: None,
         transaction,
+        client: client_kind(context),
     };
     let encoded =
         |_| records.ok_or_else(|| Refusal::new(ErrorCode::InvalidRecord, "the request carries no records"));
     append::begin(&context.state, &context.caller, &append, encoded, now).await
+}
+
+fn client_kind(context: &Context) -> ClientKind {
+    match context.version {
+        ADDS_PARTITIONS.. => ClientKind::TransactionsV2,
+        KAFKA_2_4.. => ClientKind::Pipelining,
+        // librdkafka named its software for years before it left version 7.
+        _ if context.caller.open_connection.as_ref().is_some_and(|it| it.software().is_some()) => {
+            ClientKind::Pipelining
+        }
+        _ => ClientKind::Legacy,
+    }
 }
 
 async fn await_results(

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use vltava_broker_core::batch_admission::ClientKind;
 use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::append::{self, Append, Scheduling};
 use vltava_broker_core::requests::{TopicRef, target};
@@ -59,6 +60,7 @@ pub async fn append_here(
         timeout: TIMEOUT,
         expected_epoch: None,
         transaction: None,
+        client: ClientKind::Pipelining,
     };
     match append::begin_copies(state, &append, batch, scheduling).await.wait(state).await {
         // A later step has come, so this one has ended.

@@ -70,6 +70,7 @@
 //! | `feature_pairs` | every pair of features on one topic, and the manual's table of them |
 //! | `search`, `search_figures` | `find` and `query` against a plain loop; their speed |
 //! | `schedule_figures` | ten million scheduled records; their speed |
+//! | `forgotten_producers` | producers that a new leader does not know |
 //! | `transaction_commands` | transactions as administrators see and abort them |
 //! | `transactional` | transactional producers, whose coordinators are killed |
 //! | `transactional_offsets` | offsets committed in transactions, while group coordinators are killed |
@@ -116,6 +117,7 @@ mod disks;
 mod ephemeral;
 mod feature_pairs;
 mod follower_reads;
+mod forgotten_producers;
 mod full_store;
 mod groups;
 mod grpc_transactions;

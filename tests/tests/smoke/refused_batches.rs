@@ -61,19 +61,17 @@ fn a_retriable_refusal_is_not_followed_by_a_sequence_error() {
     drop((abandoned, produce));
     assert_eq!(cluster.terminate(2), Some(0));
     cluster.wait_isr(TOPIC, 0, 1);
-    let expected = [ErrorCode::NotLeaderOrFollower, ErrorCode::OutOfOrderSequenceNumber];
-    assert_eq!([9, 9].map(connect(&cluster, 1)), expected.map(|code| [Some(code); 2]));
+    let gap = [Some(ErrorCode::OutOfOrderSequenceNumber); 2];
+    assert_eq!([9, 9].map(connect(&cluster, 1)), [retry, gap]);
 }
 
 #[test]
-fn a_producer_continues_in_a_recreated_topic_but_overtakes_no_refused_batch() {
+fn a_producer_continues_in_a_recreated_topic_without_an_error() {
     let cluster = Cluster::with(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
     let mut produce = connect(&cluster, 1);
     cluster.cli(&["topics", "create", TOPIC]).ok();
     assert_eq!([0, 1].map(&mut produce), [[None; 2]; 2]);
     cluster.cli(&["topics", "delete", TOPIC, "--yes"]).ok();
     cluster.cli(&["topics", "create", TOPIC]).ok();
-    let retry = [Some(ErrorCode::NotEnoughReplicas), Some(ErrorCode::ThrottlingQuotaExceeded)];
-    assert_eq!([2, 3, 3].map(&mut produce), [retry; 3]);
     assert_eq!([2, 3].map(&mut produce), [[None; 2]; 2]);
 }

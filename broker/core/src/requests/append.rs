@@ -7,18 +7,19 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use vltava_model::batch::{Batch, MAX_BATCH_BYTES};
 use vltava_model::configs::{CleanupPolicy, TopicConfig};
-use vltava_model::{ErrorClass, ErrorCode, LeaderEpoch, Offset, PartitionIndex, Refusal};
+use vltava_model::locking::MutexExt;
+use vltava_model::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, Refusal};
 
 use super::membership::{self, Membership};
 use super::schedule_fence;
 use super::schema_ids::SchemaIdCheck;
 use super::validation::{self, InvalidBatch, RecordError};
 use super::{Caller, Operation, Resource, TopicRef, authorise, authorise_any_topic, may, target};
+use crate::batch_admission::{BatchSequence, ClientKind, TopicKey};
 use crate::cluster_time::HoldReason;
 use crate::shard::command::{Acks, AppendOrigin, Command, Produce, ProduceAck, ProduceFailure};
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
-use crate::state::refused_batches::BatchSequence;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_TIMEOUT: Duration = Duration::from_secs(300);
@@ -47,6 +48,7 @@ pub struct Append<'a> {
     pub expected_epoch: Option<LeaderEpoch>,
     /// The verification state of the batch's transaction; `None` where no transaction is allowed.
     pub transaction: Option<Membership>,
+    pub client: ClientKind,
 }
 
 /// An accepted batch.
@@ -81,7 +83,6 @@ impl From<InvalidBatch> for AppendFailure {
 /// An append in flight. Results must be awaited in request order.
 pub struct PendingAppend {
     queued: Result<QueuedAppend, Box<InvalidBatch>>,
-    sequence: Option<BatchSequence>,
 }
 
 /// A request that is queued at its shard.
@@ -96,27 +97,23 @@ struct QueuedAppend {
 
 impl PendingAppend {
     fn new(queued: Result<QueuedAppend, InvalidBatch>) -> Self {
-        Self { queued: queued.map_err(Box::new), sequence: None }
+        Self { queued: queued.map_err(Box::new) }
     }
 
-    /// Links a client's batch to its producer's other batches in flight: see [`crate::state::refused_batches`] and
-    /// [`crate::state::outstanding_batches`]. Call it before the producer's next batch is begun.
-    #[must_use]
-    pub fn with_sequence(
-        self,
+    /// Records a client's batch that did not reach its shard, which records the other refusals: see
+    /// [`crate::batch_admission`]. Call it before the producer's next batch is begun.
+    pub fn record_refusal(
+        &self,
         state: &BrokerState,
         topic: TopicRef<'_>,
         partition: PartitionIndex,
         sequence: Option<BatchSequence>,
-    ) -> Self {
-        // The shard records the refusals of the batches that reach it.
-        if let (Err(invalid), Some(sequence)) = (&self.queued, sequence)
-            && let Some(topic) = topic.find_in(&state.image())
-        {
-            let is_retriable = invalid.refusal.code.class() != ErrorClass::GiveUp;
-            state.record_refused_batch(topic.topic_partition(partition), sequence.stamp, is_retriable);
-        }
-        Self { sequence, ..self }
+    ) {
+        let (Err(invalid), Some(batch)) = (&self.queued, sequence) else { return };
+        let id = topic.id.or_else(|| Some(topic.find_in(&state.image())?.id));
+        let topic = id.map_or_else(|| TopicKey::unresolved(topic.name), TopicKey::Id);
+        let code = invalid.refusal.code;
+        state.batch_admission.locked().record_refusal(topic, partition, batch, code, Instant::now());
     }
 
     /// Waits for the result. After an error the batch may or may not be in the log.
@@ -127,14 +124,10 @@ impl PendingAppend {
     /// Like [`Self::wait`], but the error says whether the log may have the batch, and which records are
     /// invalid.
     pub async fn outcome(self, state: &BrokerState) -> Result<AppendResult, AppendFailure> {
-        let mut result = match self.queued {
+        match self.queued {
             Ok(queued) => queued.wait(state).await,
             Err(invalid) => Err(AppendFailure::from(*invalid)),
-        };
-        if let (Err(failure), Some(sequence)) = (&mut result, self.sequence) {
-            state.refused_batches.resolve(sequence, &mut failure.refusal);
         }
-        result
     }
 }
 
@@ -144,14 +137,13 @@ impl QueuedAppend {
         // A shard that drops the sender has closed the partition.
         let closed = ProduceFailure::InDoubt(ErrorCode::NotLeaderOrFollower);
         let produced = reply.await.unwrap_or(Err(closed)).map_err(|unacknowledged| {
-            let refusal = match unacknowledged.code() {
-                // Most clients cannot recover from this code, and here they only have to retry.
-                ErrorCode::UnknownProducerId => Refusal::new(
-                    ErrorCode::ThrottlingQuotaExceeded,
-                    "nothing was written, because the partition does not know this producer's sequence numbers: \
+            let refusal = match unacknowledged {
+                ProduceFailure::OutOfTurn => Refusal::new(
+                    unacknowledged.code(),
+                    "nothing was written, because an earlier batch of this producer may be outstanding: \
                      retry all unacknowledged batches in order",
                 ),
-                code => target::explain(state, handle.partition(), code),
+                _ => target::explain(state, handle.partition(), unacknowledged.code()),
             };
             let is_in_doubt = matches!(unacknowledged, ProduceFailure::InDoubt(_));
             AppendFailure { refusal, records: Vec::new(), is_in_doubt }
@@ -324,14 +316,14 @@ async fn prepare(
     let timeout = if append.timeout.is_zero() { DEFAULT_TIMEOUT } else { append.timeout.min(MAX_TIMEOUT) };
     let (expected_epoch, origin) = match append.transaction {
         Some(Membership::Confirmed(end)) => {
-            (Some(end.epoch), AppendOrigin::Client { joined_at: Some(end.offset) })
+            (Some(end.epoch), AppendOrigin::Client { joined_at: Some(end.offset), client: append.client })
         }
         Some(Membership::Offsets(end)) => (Some(end.epoch), AppendOrigin::Groups { joined_at: end.offset }),
         Some(Membership::NotLeader) => {
             return Err(target::explain(state, handle.partition(), ErrorCode::NotLeaderOrFollower).into());
         }
         Some(Membership::Unverified) | None => {
-            (append.expected_epoch, AppendOrigin::Client { joined_at: None })
+            (append.expected_epoch, AppendOrigin::Client { joined_at: None, client: append.client })
         }
     };
     // A mirrored topic refuses the batch, and its leader does not load the schedule.
@@ -371,36 +363,48 @@ fn no_transactional_id() -> Refusal {
 
 #[cfg(test)]
 mod tests {
-    use vltava_model::batch::ProducerStamp;
+    use vltava_model::batch::{BatchBuilder, Compression, ProducerStamp};
     use vltava_model::{ProducerEpoch, ProducerId, Sequence};
     use vltava_storage::MemoryStorage;
 
     use super::*;
+    use crate::batch_admission::{Leader, Position, Verdict};
     use crate::testing;
+
+    fn sequence(base: u32) -> BatchSequence {
+        let stamp = ProducerStamp {
+            id: ProducerId::new(7),
+            epoch: ProducerEpoch::ZERO,
+            base_sequence: Sequence::new(base),
+        };
+        let mut batch = BatchBuilder::new(Compression::None).producer(stamp);
+        batch.append(1_000, None, None, &[]).unwrap();
+        BatchSequence::peek(&batch.build()).unwrap()
+    }
 
     #[tokio::test]
     async fn a_batch_that_never_reaches_its_shard_holds_up_the_next_one() {
         let (state, handle) = testing::lead_internal(&MemoryStorage::new(), "t").await;
-        let stamp = |sequence| ProducerStamp {
-            id: ProducerId::new(7),
-            epoch: ProducerEpoch::ZERO,
-            base_sequence: Sequence::new(sequence),
-        };
-        let began = Instant::now();
-        for (code, is_held_up) in
-            [(ErrorCode::ThrottlingQuotaExceeded, true), (ErrorCode::MessageTooLarge, false)]
-        {
-            let sequence = Some(BatchSequence::new(0, stamp(4), 1));
-            let topic = TopicRef::named("t");
-            drop(refused(Refusal::new(code, "")).with_sequence(
-                &state,
-                topic,
-                PartitionIndex::new(0),
-                sequence,
-            ));
-            let is_held_up_at = |now| state.outstanding_batches.is_held_up(handle.partition(), stamp(5), now);
-            assert!(is_held_up_at(began));
-            assert_eq!(is_held_up_at(Instant::now() + Duration::from_secs(1)), is_held_up, "{code}");
+        let partition = handle.partition();
+        let topics =
+            [TopicRef::named("t"), TopicRef::with_id(partition.topic), TopicRef::named("not-yet-created")];
+        for (base, topic) in (0..).step_by(10).zip(topics) {
+            let pending = refused(Refusal::new(ErrorCode::UnknownTopicOrPartition, ""));
+            let leader = Leader {
+                topic: partition.topic,
+                topic_name: if topic.name == "t" { "" } else { topic.name },
+                partition: partition.partition,
+                took_over_at: None,
+                producer_expiration: Duration::MAX,
+            };
+            let now = Instant::now();
+            pending.record_refusal(&state, topic, partition.partition, Some(sequence(base)));
+            let next = Position::Gap(sequence(base + 1));
+            assert_eq!(
+                state.batch_admission.locked().decide(next, &leader, now),
+                Verdict::Retry,
+                "{topic:?}"
+            );
         }
     }
 }

@@ -22,6 +22,7 @@ use vltava_partition::{
 };
 
 use super::shared::{PartitionShared, ReadStatus};
+use crate::batch_admission::{ClientKind, RETRY_CODE};
 use crate::damage_tracker::Cause;
 use crate::replication_window::WindowPermit;
 use crate::wake_set::WakeSet;
@@ -34,6 +35,7 @@ pub enum AppendOrigin {
         /// The log end when the transaction coordinator was asked whether the partition is part of the
         /// producer's transaction. Required for the first batch of a transaction.
         joined_at: Option<Offset>,
+        client: ClientKind,
     },
     /// The group coordinator: the batch has offsets that are part of a producer's transaction.
     Groups {
@@ -46,6 +48,11 @@ pub enum AppendOrigin {
     Restore,
     /// A mirror: as for a restore, but only while the topic follows its source.
     Mirror,
+}
+
+impl AppendOrigin {
+    /// A batch outside a transaction, from this broker or a current client.
+    pub const PLAIN: Self = Self::Client { joined_at: None, client: ClientKind::TransactionsV2 };
 }
 
 /// How a transaction ends.
@@ -87,6 +94,8 @@ pub struct Produce {
 pub enum ProduceFailure {
     /// Nothing was written.
     Refused(ErrorCode),
+    /// Nothing was written, because an earlier batch of the producer may be outstanding.
+    OutOfTurn,
     /// The batch may be in the log, and may stay there.
     InDoubt(ErrorCode),
 }
@@ -96,6 +105,7 @@ impl ProduceFailure {
     pub const fn code(self) -> ErrorCode {
         match self {
             Self::Refused(code) | Self::InDoubt(code) => code,
+            Self::OutOfTurn => RETRY_CODE,
         }
     }
 }

@@ -1,11 +1,11 @@
 //! One partition on its shard: its state machine, its log, and the requests waiting for it.
 
 mod ack_timer;
+mod admission;
 mod cut;
 mod effects;
 mod flush;
 mod follower_reads;
-mod handover;
 mod log_change;
 mod maintenance;
 mod marker_fence;
@@ -32,7 +32,6 @@ use vltava_partition::{
 use self::ack_timer::AckTimer;
 use self::flush::{EpochSaveState, FlushState};
 use self::follower_reads::FollowerReads;
-use self::handover::Handover;
 use self::log_change::LogChange;
 use self::marker_fence::MarkerAttempt;
 use super::command::{
@@ -138,7 +137,8 @@ pub struct Host {
     follower_starts: BTreeMap<NodeId, Offset>,
     /// The latest marker request for each producer in this leader epoch.
     marker_attempts: BTreeMap<ProducerId, MarkerAttempt>,
-    handover: Option<Handover>,
+    /// When this replica last took over from another leader.
+    took_over_at: Option<Instant>,
     /// While there is one, the state machine may be ahead of the log.
     change: Option<Box<LogChange>>,
 }
@@ -175,7 +175,7 @@ impl Host {
             deletions: Vec::new(),
             follower_starts: BTreeMap::new(),
             marker_attempts: BTreeMap::new(),
-            handover: None,
+            took_over_at: None,
             change: None,
         }
     }

@@ -507,8 +507,9 @@ impl Worker {
             while !requests.is_empty() {
                 if !self.with_host(partition, |host, turn| host.produce(turn, &mut requests)) {
                     for request in requests.drain(..) {
-                        // The caller may be gone.
                         let refused = ProduceFailure::Refused(ErrorCode::NotLeaderOrFollower);
+                        self.state.record_refused_batch(partition, request.batch.header(), refused.code());
+                        // The caller may be gone.
                         let _ = request.reply.send(Err(refused));
                     }
                 }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tonic::{Response, Status};
+use vltava_broker_core::batch_admission::ClientKind;
 use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::append::{self, Append};
 use vltava_broker_core::requests::{Caller, TopicRef, target};
@@ -72,6 +73,7 @@ impl PartitionLeader<'_> {
                 timeout: REQUEST_TIMEOUT,
                 expected_epoch: None,
                 transaction: None,
+                client: ClientKind::Pipelining,
             };
             let pending =
                 append::begin_with_backpressure(state, client, &append, |_| Ok(batch), Instant::now()).await;

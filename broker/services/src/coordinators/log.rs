@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
+use vltava_broker_core::batch_admission::ClientKind;
 use vltava_broker_core::requests::append::{self, Append, AppendFailure, PendingAppend};
 use vltava_broker_core::requests::membership::Membership;
 use vltava_broker_core::requests::read::{self, Isolation, Limits, Position, ReadRole};
@@ -143,6 +144,7 @@ impl StateLog {
             timeout,
             expected_epoch: Some(self.epoch),
             transaction,
+            client: ClientKind::Pipelining,
         };
         let now = std::time::Instant::now();
         append::begin_with_backpressure(&self.state, &Caller::node(), &append, |_| Ok(batch.build()), now)

@@ -11,7 +11,6 @@ use vltava_model::batch::Batch;
 use vltava_model::{ErrorCode, NodeId, Offset};
 use vltava_partition::{Effect, Event, ReplicaRole as MachineRole, RequestToken, SubscribeReply};
 
-use super::handover::Handover;
 use super::{
     DELETION_TIMEOUT, Deletion, FlushState, Host, Payload, PendingRequest, StepStatus, Subscriber, respond,
 };
@@ -160,7 +159,9 @@ impl Host {
     fn append(&mut self, turn: &mut Turn<'_>, batches: &[Batch], payload: &mut Payload) -> usize {
         let result = self.log.append_from(payload.source, batches, turn.wall_ms);
         if result.is_err() {
-            batches.iter().for_each(|batch| self.record_refusal(turn, batch.header().producer(), true));
+            for batch in batches {
+                turn.state.record_refused_batch(self.partition, batch.header(), ErrorCode::KafkaStorageError);
+            }
         }
         match result {
             Ok(run) => {
@@ -421,10 +422,8 @@ impl Host {
         };
         self.configure_log(turn);
         self.marker_attempts.clear();
-        if !self.is_leader() {
-            self.handover = None;
-        } else if matches!(*self.shared.role(), ReplicaRole::Following { .. }) {
-            self.handover = Some(Handover::default());
+        if let MachineRole::Leading { epoch, .. } = role {
+            self.note_election(epoch);
         }
         // Offsets first: a reader that sees the new role must not read the old role's watermarks.
         let offsets = self.machine.offsets();

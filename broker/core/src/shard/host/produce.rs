@@ -5,17 +5,15 @@
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
-use std::time::Instant;
 
-use tokio::sync::oneshot;
 use vltava_commitlog::log::ProducerCheck;
-use vltava_model::batch::{Batch, BatchHeader, ProducerStamp};
-use vltava_model::seeded::{SeededBug, seeded};
-use vltava_model::{ErrorCode, LeaderEpoch, Offset, ProducerId, Sequence};
-use vltava_partition::{Acks, AwaitCommitted, Effect, Event};
+use vltava_model::batch::{Batch, BatchHeader};
+use vltava_model::{ErrorCode, Offset};
+use vltava_partition::{AwaitCommitted, Effect, Event};
 
 use super::{Host, Payload, PendingRequest, respond};
-use crate::shard::command::{AppendOrigin, Produce, ProduceAck, ProduceFailure};
+use crate::batch_admission::{RETRY_CODE, Verdict};
+use crate::shard::command::{AppendOrigin, Produce, ProduceFailure};
 use crate::shard::turn::{Shortage, Turn};
 
 impl Host {
@@ -32,23 +30,20 @@ impl Host {
         let mut effects = turn.take_effects();
         let mut payload = Payload::default();
         while let Some(next) = requests.front()
-            && let Some(check) = self.check(turn, &payload, next)
+            && let Some(check) = self.check(&payload, next)
             && let Some(request) = requests.pop_front()
         {
             if let Err(code) = self.fence_marker(&request) {
-                refuse(request.reply, code);
+                self.refuse(turn, request, ProduceFailure::Refused(code));
                 continue;
             }
-            let stamp = request.batch.header().producer();
-            let accepted_before = payload.batches.len();
             match self.guard_append(check, &request) {
                 ControlFlow::Continue(check) => {
-                    self.assign_offset(turn, check, request, &mut effects, &mut payload)
+                    let verdict = self.admit(turn, check, &request);
+                    self.assign_offset(turn, verdict, request, &mut effects, &mut payload);
                 }
-                ControlFlow::Break(result) => respond(request.reply, result),
-            }
-            if payload.batches.len() == accepted_before {
-                self.record_refusal(turn, stamp, check != ProducerCheck::WrongTransaction);
+                ControlFlow::Break(Err(failure)) => self.refuse(turn, request, failure),
+                ControlFlow::Break(Ok(ack)) => respond(request.reply, Ok(ack)),
             }
         }
         self.run_effects(turn, effects, payload);
@@ -56,21 +51,18 @@ impl Host {
 
     fn refuse_all(&self, turn: &Turn<'_>, requests: &mut VecDeque<Produce>, code: ErrorCode) {
         for request in requests.drain(..) {
-            self.record_refusal(turn, request.batch.header().producer(), true);
-            refuse(request.reply, code);
+            self.refuse(turn, request, ProduceFailure::Refused(code));
         }
     }
 
-    /// Keeps the producer's later batches from overtaking one that was not appended.
-    pub(super) fn record_refusal(&self, turn: &Turn<'_>, stamp: Option<ProducerStamp>, is_retriable: bool) {
-        if let Some(stamp) = stamp {
-            turn.state.record_refused_batch(self.partition, stamp, is_retriable);
-        }
+    fn refuse(&self, turn: &Turn<'_>, request: Produce, failure: ProduceFailure) {
+        turn.state.record_refused_batch(self.partition, request.batch.header(), failure.code());
+        respond(request.reply, Err(failure));
     }
 
     /// Checks a batch as if the pending ones were appended; `None` if it must be checked again after they
     /// are.
-    fn check(&self, turn: &Turn<'_>, pending: &Payload, request: &Produce) -> Option<ProducerCheck> {
+    fn check(&self, pending: &Payload, request: &Produce) -> Option<ProducerCheck> {
         if !self.is_leader() {
             // The state machine returns the error.
             return Some(ProducerCheck::Append);
@@ -78,11 +70,8 @@ impl Host {
         let producers = self.log.producers();
         let pending = &pending.batches;
         match &request.origin {
-            AppendOrigin::Client { joined_at } => {
-                let header = request.batch.header();
-                let check = producers.check_after_pending(pending, header, *joined_at)?;
-                let check = self.resume_forgotten_producer(turn, check, header, *joined_at);
-                Some(reject_id_collision(check, header, self.epoch()))
+            AppendOrigin::Client { joined_at, .. } => {
+                producers.check_after_pending(pending, request.batch.header(), *joined_at)
             }
             AppendOrigin::Groups { joined_at } => {
                 producers.check_offsets(pending, request.batch.header(), *joined_at)
@@ -94,92 +83,39 @@ impl Host {
         }
     }
 
-    /// Lets a producer whose sequence numbers the log has lost continue with its earliest outstanding batch.
-    fn resume_forgotten_producer(
-        &self,
-        turn: &Turn<'_>,
-        check: ProducerCheck,
-        header: &BatchHeader,
-        joined_at: Option<Offset>,
-    ) -> ProducerCheck {
-        let Some(stamp) = header.producer() else { return check };
-        let config = &self.assign.config;
-        let outstanding = &turn.state.outstanding_batches;
-        let is_forgotten = match check {
-            // Sequence numbers wrap around, so 0 need not be the producer's first batch.
-            ProducerCheck::Append if stamp.base_sequence == Sequence::ZERO => {
-                self.log.producers().get(stamp.id).is_none()
-                    && outstanding.is_held_up(self.partition, stamp, Instant::now())
-            }
-            ProducerCheck::Unknown => true,
-            ProducerCheck::OutOfOrder { .. } if config.cleanup.compact || config.delivery.is_some() => {
-                let expiration_ms = turn.state.limits().producer_expiration.as_millis() as i64;
-                self.log.producers().may_lack_batches(header, joined_at, turn.wall_ms - expiration_ms)
-            }
-            _ => false,
-        };
-        match is_forgotten {
-            false => check,
-            true if outstanding.is_earliest(self.partition, stamp) => ProducerCheck::Append,
-            true => ProducerCheck::Unknown,
-        }
-    }
-
     /// Has the state machine assign a batch its offset, or wait for the original of a duplicate.
     fn assign_offset(
         &mut self,
         turn: &mut Turn<'_>,
-        check: ProducerCheck,
+        verdict: Verdict,
         request: Produce,
         effects: &mut Vec<Effect>,
         payload: &mut Payload,
     ) {
-        let Produce { batch, acks, expected_epoch, reply, .. } = request;
         let token = turn.token();
+        let acks = request.acks;
         let deadline = turn.at(request.deadline);
-        let (mut appended_at, event) = match check {
-            ProducerCheck::Append => {
+        let (mut appended_at, event) = match verdict {
+            Verdict::Append => {
                 let produce = vltava_partition::Produce {
                     token,
-                    records: batch.header().last_offset_delta + 1,
+                    records: request.batch.header().last_offset_delta + 1,
                     acks,
                     deadline,
-                    expected_leader_epoch: expected_epoch,
+                    expected_leader_epoch: request.expected_epoch,
                 };
                 (None, Event::Produce(produce))
             }
-            ProducerCheck::Duplicate { base_offset, last_offset, .. } => {
+            Verdict::Duplicate { base_offset, last_offset } => {
                 vltava_model::mark_branch!(DuplicateBatch);
                 let end_offset = last_offset.next();
                 let again = AwaitCommitted { token, base_offset, end_offset, acks, deadline };
                 (Some(base_offset), Event::AwaitCommitted(again))
             }
-            // The gap may be due to a batch that was refused for the same reason, even by another leader.
-            ProducerCheck::OutOfOrder { .. } | ProducerCheck::Unknown
-                if acks == Acks::All
-                    && self.machine.is_commit_blocked(turn.now)
-                    && !seeded(SeededBug::ReportsGapAfterRefusal) =>
-            {
-                return refuse(reply, ErrorCode::NotEnoughReplicas);
-            }
-            // The client gets a retriable error instead: see `requests::append`.
-            ProducerCheck::Unknown => return refuse(reply, ErrorCode::UnknownProducerId),
-            ProducerCheck::OutOfOrder { .. } => {
-                if let Some(handover) = &mut self.handover
-                    && let Some(producer) = batch.header().producer()
-                    && matches!(request.origin, AppendOrigin::Client { .. })
-                    && handover.grant_retry(producer.id)
-                {
-                    return refuse(reply, ErrorCode::NotLeaderOrFollower);
-                }
-                return refuse(reply, ErrorCode::OutOfOrderSequenceNumber);
-            }
-            ProducerCheck::Fenced { .. } => return refuse(reply, ErrorCode::InvalidProducerEpoch),
-            ProducerCheck::WrongTransaction => return refuse(reply, ErrorCode::InvalidTxnState),
-            ProducerCheck::CoordinatorFenced => {
-                return refuse(reply, ErrorCode::TransactionCoordinatorFenced);
-            }
+            Verdict::Retry => return self.refuse(turn, request, ProduceFailure::OutOfTurn),
+            Verdict::Reject(code) => return self.refuse(turn, request, ProduceFailure::Refused(code)),
         };
+        let Produce { batch, reply, .. } = request;
         let is_duplicate = appended_at.is_some();
         let before = effects.len();
         self.machine.step(event, turn.now, effects);
@@ -188,23 +124,11 @@ impl Host {
             let batch = batch.with_position(*base_offset, *leader_epoch);
             self.shared.traffic().produced(batch.header().record_count, batch.bytes().len());
             payload.batches.push(batch);
+        } else if !is_duplicate {
+            // The state machine refuses only with retriable errors, and responds after the next batch is decided.
+            turn.state.record_refused_batch(self.partition, batch.header(), RETRY_CODE);
         }
         self.pending_requests.insert(token, PendingRequest::Produce { reply, appended_at, is_duplicate });
-    }
-}
-
-/// After a takeover, producers of two clusters can have the same id if both were counted from 0. Equal sequence numbers
-/// then do not prove a retry, so the timestamps must match too. A retry with new timestamps may be stored twice.
-fn reject_id_collision(check: ProducerCheck, batch: &BatchHeader, epoch: LeaderEpoch) -> ProducerCheck {
-    match check {
-        ProducerCheck::Duplicate { timestamp_ms, .. }
-            if epoch >= LeaderEpoch::FIRST_TAKEOVER
-                && batch.producer_id().is_some_and(|id| id < ProducerId::FIRST_RANDOM)
-                && batch.max_timestamp != timestamp_ms =>
-        {
-            ProducerCheck::OutOfOrder { expected: None }
-        }
-        check => check,
     }
 }
 
@@ -218,8 +142,4 @@ fn check_restored(log_end: Offset, pending: &[Batch], batch: &BatchHeader) -> Pr
     } else {
         ProducerCheck::OutOfOrder { expected: None }
     }
-}
-
-fn refuse(reply: oneshot::Sender<Result<ProduceAck, ProduceFailure>>, code: ErrorCode) {
-    respond(reply, Err(ProduceFailure::Refused(code)))
 }

@@ -113,6 +113,9 @@ impl Log {
                 let assigned = self.epochs.assign(epoch, header.base_offset);
                 assert!(assigned.is_ok(), "a newer epoch at the log's end is in order");
             }
+            if header.record_count < header.written_count() || batch.delete_horizon_ms().is_some() {
+                self.copied_compacted_end = header.end_offset();
+            }
             if let Some(ended) = self.producers.apply_batch(batch, time.last_append_ms.unwrap_or(now_ms)) {
                 self.end_transaction(ended);
             }

@@ -69,6 +69,8 @@ pub struct Log {
     pub(super) producers: Producers,
     /// Producers without an append after this time have expired.
     producers_expired_ms: i64,
+    /// The end of the last batch that had been compacted before it was copied here, since the log was opened.
+    pub(super) copied_compacted_end: Offset,
     /// Ended transactions whose markers may not be committed yet.
     pub(super) ended: VecDeque<EndedTransaction>,
     /// The offsets of the producer snapshots on disk, ascending.
@@ -117,6 +119,7 @@ impl Log {
             saved_epochs: Some(recovered.saved_epochs),
             producers: recovered.producers,
             producers_expired_ms: i64::MIN,
+            copied_compacted_end: Offset::ZERO,
             ended: VecDeque::new(),
             snapshots: recovered.snapshots,
             good_snapshot: recovered.good_snapshot,
@@ -227,6 +230,16 @@ impl Log {
     /// Whether a producer has expired, and is remembered only to recognize a late retry of its last batch.
     pub fn has_expired(&self, producer: &super::ProducerState) -> bool {
         producer.is_idle_since(self.producers_expired_ms)
+    }
+
+    /// Whether compaction can have removed batches that followed a producer's last known one. It removes the last
+    /// batches of a forgotten producer, so a replica that is copied afterwards knows only earlier ones.
+    pub fn may_lack_last_batches(&self, producer: &super::ProducerState) -> bool {
+        // The copy is not remembered across a restart. This log's own compaction then stands for the source's, but only
+        // for a producer that the source can have forgotten.
+        let reach = if self.has_expired(producer) { self.compaction_reach() } else { Offset::ZERO };
+        let compacted_end = reach.max(self.copied_compacted_end).min(self.log_end());
+        producer.batches.last().is_some_and(|newest| newest.last_offset.next() < compacted_end)
     }
 
     /// The size of all segments.

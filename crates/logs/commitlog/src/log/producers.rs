@@ -134,22 +134,6 @@ impl Producers {
         }
     }
 
-    /// Whether compaction can explain the gap before an out-of-order batch. It removes the last batches of a
-    /// forgotten producer, so a replica that was copied afterwards knows only earlier ones. Producers whose newest
-    /// known batch has a timestamp above `oldest_ms` cannot have been forgotten.
-    pub fn may_lack_batches(&self, header: &BatchHeader, joined_at: Option<Offset>, oldest_ms: i64) -> bool {
-        let Some(stamp) = header.producer() else { return false };
-        let Some(state) = self.get(stamp.id) else { return false };
-        let is_superseded = |newest: &ProducedBatch| {
-            newest.timestamp_ms <= oldest_ms && newest.last_sequence.precedes(stamp.base_sequence)
-        };
-        let is_later = match state.batches.last() {
-            Some(newest) if stamp.epoch == state.epoch => is_superseded(newest),
-            newest => stamp.epoch > state.epoch && newest.is_none_or(|it| it.timestamp_ms <= oldest_ms),
-        };
-        is_later && state.fits_transaction(header, stamp.epoch, joined_at)
-    }
-
     /// As [`Self::check_joined`], for a batch that follows `pending` ones, which are not in the log yet.
     /// `None` if those do not decide it: ask again once they are appended.
     pub fn check_after_pending(

@@ -6,10 +6,10 @@ use vltava_partition::Acks;
 
 use super::produce::{alone, base_offset, numbered};
 use super::*;
+use crate::batch_admission::RETRY_CODE;
 use crate::shard::command::DeletionOrigin;
 
-/// Clients get a retriable error in its place.
-const RETRY: Result<u64, ErrorCode> = Err(ErrorCode::UnknownProducerId);
+const RETRY: Result<u64, ErrorCode> = Err(RETRY_CODE);
 const GAP: Result<u64, ErrorCode> = Err(ErrorCode::OutOfOrderSequenceNumber);
 
 impl Follower {
@@ -46,54 +46,83 @@ impl Follower {
     }
 }
 
+/// A leader that has followed another broker.
+fn successor() -> Follower {
+    let mut leader = Follower::new(1);
+    leader.assign(1);
+    leader.assign_led_by(ME, vec![ME], 2);
+    leader
+}
+
 #[test]
-fn a_forgotten_producer_continues_in_order_at_its_retry() {
+fn a_forgotten_producer_continues_at_once_under_the_first_leader() {
     let mut leader = alone();
-    assert_eq!(leader.pipeline([8, 9]), [RETRY; 2]);
-    assert_eq!(leader.pipeline([9]), [RETRY], "it would overtake the first one");
+    leader.assign_led_by(ME, vec![ME], 2);
     assert_eq!(leader.pipeline([8, 9, 8, 11]), [Ok(0), Ok(1), Ok(0), GAP]);
+}
+
+#[test]
+fn a_forgotten_producer_continues_in_order_at_a_new_leader() {
+    // This one has missed an epoch, in which another broker may have led.
+    let mut returned = alone();
+    returned.assign_led_by(ME, vec![ME], 3);
+    for mut leader in [successor(), returned] {
+        assert_eq!(leader.pipeline([8, 9]), [RETRY; 2]);
+        assert_eq!(leader.pipeline([9]), [RETRY], "it would overtake the first one");
+        assert_eq!(leader.pipeline([8, 9, 8, 11, 11]), [Ok(0), Ok(1), Ok(0), RETRY, GAP]);
+    }
 }
 
 #[test]
 fn sequence_zero_overtakes_nothing_when_the_numbers_wrap_around() {
     let last = i32::MAX as u32;
-    let mut leader = alone();
+    let mut leader = successor();
     assert_eq!(leader.pipeline([last, 0, 1]), [RETRY; 3]);
     assert_eq!(leader.pipeline([last]), [Ok(0)]);
     assert_eq!(leader.pipeline([0, 1]), [Ok(1), Ok(2)]);
 }
 
 #[test]
-fn a_retry_does_not_overtake_an_earlier_batch_that_is_refused_just_before() {
+fn a_batch_does_not_overtake_one_that_is_refused_just_before() {
     for is_disk_full in [false, true] {
         let mut leader = Follower::new(1);
         leader.config.min_insync_replicas = 2;
         leader.assign_led_by(ME, vec![ME], 1);
-        // The first batch is still on its way to the former leader.
-        assert_eq!(leader.pipeline([1]), [RETRY]);
         let error = std::io::ErrorKind::StorageFull;
         let times = is_disk_full.into();
         leader.storage.inject(Fault { at: FaultPoint::Write, path: ".log".into(), after: 0, times, error });
         let acks = if is_disk_full { Acks::Leader } else { Acks::All };
-        let first = (numbered(Some(0)), AppendOrigin::Client { joined_at: None });
+        let first = (numbered(Some(0)), AppendOrigin::PLAIN);
         assert!(base_offset(&mut leader.send_with(acks, None, [first])[0]).is_err());
         assert_eq!(leader.pipeline([1]), [RETRY]);
     }
 }
 
 #[test]
+fn old_timestamps_excuse_no_gap_in_a_compacted_topic() {
+    let mut leader = Follower::new(1);
+    leader.config.cleanup = CleanupPolicy { delete: false, compact: true };
+    leader.assign_led_by(ME, vec![ME], 1);
+    // Their timestamps are older than `producer.id.expiration.ms`.
+    assert_eq!(leader.pipeline([0, 2, 2, 1]), [Ok(0), GAP, GAP, Ok(1)]);
+}
+
+#[test]
 fn a_gap_that_compaction_explains_is_accepted() {
-    for (cleanup, expected) in
-        [(CleanupPolicy { delete: false, compact: true }, [RETRY, Ok(2)]), (CleanupPolicy::DELETE, [GAP; 2])]
-    {
-        let mut leader = Follower::new(1);
-        leader.config.cleanup = cleanup;
-        leader.assign_led_by(ME, vec![ME], 1);
-        // Their timestamps are older than `producer.id.expiration.ms`.
-        assert_eq!(leader.pipeline([0, 1]), [Ok(0), Ok(1)]);
-        assert_eq!([leader.pipeline([5])[0], leader.pipeline([5])[0]], expected);
-        assert_eq!(leader.pipeline([3]), [GAP], "an old batch is never appended again");
-    }
+    let mut leader = Follower::new(1);
+    leader.assign(1);
+    leader.agree();
+    let epoch = LeaderEpoch::new(1);
+    let emptied = batch().with_position(Offset::new(1), epoch).without_records();
+    let copied = vec![numbered(Some(0)).with_position(Offset::ZERO, epoch), emptied];
+    let entered = leader.runtime.enter();
+    leader.worker.with_host(partition(), |host, turn| {
+        host.leader_data(turn, epoch, copied, None, Offset::ZERO, Offset::ZERO);
+    });
+    drop(entered);
+    leader.assign_led_by(ME, vec![ME], 2);
+    assert_eq!(leader.pipeline([2, 2]), [RETRY, Ok(2)]);
+    assert_eq!(leader.pipeline([4, 4]), [RETRY, GAP], "nothing is compacted after its new last batch");
 }
 
 /// A scheduled delivery repeats a batch with sequence number 0, which an unknown producer could append again.

@@ -6,6 +6,7 @@ use vltava_model::{ProducerEpoch, ProducerId, Sequence};
 use vltava_partition::Acks;
 
 use super::*;
+use crate::batch_admission::RETRY_CODE;
 use crate::shard::command::{ProduceAck, ProduceFailure};
 
 pub(super) type ResponseReceiver = Receiver<Result<ProduceAck, ProduceFailure>>;
@@ -36,7 +37,7 @@ pub(super) fn numbered(sequence: Option<u32>) -> Batch {
 impl Follower {
     /// Clients send one batch each, all within a turn.
     pub(super) fn produce(&mut self, sequences: &[Option<u32>]) -> Vec<ResponseReceiver> {
-        let origin = AppendOrigin::Client { joined_at: None };
+        let origin = AppendOrigin::PLAIN;
         self.send_together(sequences.iter().map(|sequence| (numbered(*sequence), origin)))
     }
 
@@ -92,12 +93,11 @@ fn batches_of_one_turn_are_written_together() {
 #[test]
 fn within_a_turn_the_order_of_a_producer_holds() {
     let mut alone = alone();
-    let mut responses = alone.produce(&[Some(1), Some(0), Some(1), Some(1), Some(0), Some(3), Some(2)]);
+    let mut responses = alone.produce(&[Some(0), Some(2), Some(1), Some(1), Some(0), Some(3), Some(2)]);
     alone.wait_until_durable(3);
     let outcomes: Vec<_> = responses.iter_mut().map(base_offset).collect();
-    let unknown = Err(ErrorCode::UnknownProducerId);
     let gap = Err(ErrorCode::OutOfOrderSequenceNumber);
-    assert_eq!(outcomes, [unknown, Ok(0), Ok(1), Ok(1), Ok(0), gap, Ok(2)]);
+    assert_eq!(outcomes, [Ok(0), gap, Ok(1), Ok(1), Ok(0), gap, Ok(2)]);
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn after_a_takeover_another_producers_batch_is_no_duplicate() {
             let stamp = ProducerStamp { id, epoch: ProducerEpoch::ZERO, base_sequence: Sequence::ZERO };
             let mut builder = BatchBuilder::new(Compression::None).producer(stamp);
             builder.append(timestamp_ms, None, None, &[]).unwrap();
-            (builder.build_batch(), AppendOrigin::Client { joined_at: None })
+            (builder.build_batch(), AppendOrigin::PLAIN)
         }));
         alone.wait_until_durable(1);
         assert_eq!(Vec::from_iter(responses.iter_mut().map(base_offset)), [Ok(0), Ok(0), expected]);
@@ -128,11 +128,9 @@ fn below_the_minimum_isr_no_batch_gets_a_sequence_error() {
     alone.assign_led_by(ME, vec![ME], 1);
     // The producer is unknown in the first round, and known in the second.
     for next in [0, 1] {
-        let batches = [next, next + 1]
-            .map(|sequence| (numbered(Some(sequence)), AppendOrigin::Client { joined_at: None }));
-        for mut response in alone.send_with(Acks::All, None, batches) {
-            assert_eq!(base_offset(&mut response), Err(ErrorCode::NotEnoughReplicas));
-        }
+        let batches = [next, next + 1].map(|sequence| (numbered(Some(sequence)), AppendOrigin::PLAIN));
+        let outcomes = Vec::from_iter(alone.send_with(Acks::All, None, batches).iter_mut().map(base_offset));
+        assert_eq!(outcomes, [Err(ErrorCode::NotEnoughReplicas), Err(RETRY_CODE)]);
         alone.produce(&[Some(next)]);
     }
 }

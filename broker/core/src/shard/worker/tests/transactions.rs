@@ -7,6 +7,7 @@ use vltava_model::{ProducerEpoch, ProducerId, Sequence};
 
 use super::produce::{alone, base_offset};
 use super::*;
+use crate::batch_admission::ClientKind;
 use crate::shard::command::{Acks, MarkerSpec};
 use crate::shard::shared::Isolation;
 
@@ -19,7 +20,10 @@ pub(super) fn part(epoch: u16, sequence: u32, joined_at: Option<u64>) -> (Batch,
     let stamp = ProducerStamp { id: ID, epoch, base_sequence };
     let mut builder = BatchBuilder::new(Compression::None).transactional(stamp);
     builder.append(1_000, None, Some(b"v"), &[]).unwrap();
-    (builder.build_batch(), AppendOrigin::Client { joined_at: joined_at.map(Offset::new) })
+    (
+        builder.build_batch(),
+        AppendOrigin::Client { joined_at: joined_at.map(Offset::new), client: ClientKind::Pipelining },
+    )
 }
 
 /// An abort marker, as in version 2 of the transaction protocol.
@@ -38,7 +42,7 @@ pub(super) fn end(epoch: u16, coordinator_epoch: u32) -> (Batch, AppendOrigin) {
 
 /// A non-transactional record.
 fn other() -> (Batch, AppendOrigin) {
-    (batch(), AppendOrigin::Client { joined_at: None })
+    (batch(), AppendOrigin::PLAIN)
 }
 
 #[test]

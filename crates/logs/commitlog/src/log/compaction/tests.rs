@@ -1,5 +1,6 @@
 //! Compaction keeps the last record of each key, readable by every method, and after a crash at any moment.
 
+mod forgotten_producers;
 mod idle;
 
 use std::collections::BTreeMap;

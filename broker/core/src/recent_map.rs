@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::hash::Hash;
 
 /// An entry survives at least `GENERATION` later insertions, and at most twice as many.
-pub(super) struct RecentMap<K, V, const GENERATION: usize> {
+pub struct RecentMap<K, V, const GENERATION: usize> {
     current: HashMap<K, V>,
     previous: HashMap<K, V>,
 }
