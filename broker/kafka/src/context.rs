@@ -2,7 +2,7 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use vltava_broker_core::requests::read::DeferredRead;
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::groups::GroupCoordinators;
 use vltava_broker_services::transactions::TransactionCoordinators;
+use vltava_broker_services::transactions::connection_fence::STALE_CONNECTION;
 use vltava_kafka::{ApiKey, Encode, Pieces, frame_response};
 use vltava_model::access::QuotaKey;
 use vltava_model::locking::MutexExt;
@@ -37,6 +38,8 @@ pub struct Context {
     pub memory: Mutex<Option<MemoryPermit>>,
     /// The records that are read while the response is sent.
     pub deferred: Mutex<DeferredRecords>,
+    /// Set if the connection is closed in place of a response.
+    pub close_cause: OnceLock<Refusal>,
 }
 
 impl Context {
@@ -87,8 +90,18 @@ impl Context {
         }
     }
 
+    /// Closes the connection in place of a response if the request was refused because its producer has a newer one.
+    pub fn close_if_stale(&self, refusal: &Refusal) {
+        if refusal.code == STALE_CONNECTION {
+            self.close_cause.get_or_init(|| refusal.clone());
+        }
+    }
+
     /// Encodes a response, with error codes that its client handles, and starts the throttle time, if any.
     pub fn reply(&self, body: &mut dyn Encode) -> Reply {
+        if let Some(cause) = self.close_cause.get() {
+            return Reply::Close(cause.clone());
+        }
         body.map_errors(&mut |depth, number| match ErrorCode::from_number(number) {
             Some(code) => handled_errors::client_code(self.key, self.version, depth, code).number(),
             None => number,
@@ -126,7 +139,7 @@ pub enum Reply {
     Stream(Vec<ResponsePart>, Option<MemoryPermit>),
     /// The client expects no response.
     Nothing,
-    /// The client expects no response: closing the connection is the only way to report the error.
+    /// Closing the connection is the only way to report the error, as when the client expects no response.
     Close(Refusal),
 }
 

@@ -1,6 +1,6 @@
 //! Decodes a request, and defines the errors that close a connection.
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 use vltava_access::Caller;
@@ -81,6 +81,7 @@ pub fn decode(
         throttle: Throttle::new(mute.clone()),
         memory: Mutex::default(),
         deferred: Mutex::default(),
+        close_cause: OnceLock::new(),
     };
     if key == ApiKey::ApiVersions && !key.versions().contains(&header.api_version) {
         return Ok((context, None));

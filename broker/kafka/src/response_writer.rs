@@ -70,7 +70,7 @@ pub(crate) async fn write_responses(
             },
             Reply::Nothing => continue,
             Reply::Close(refusal) => {
-                tracing::debug!(client, %refusal, "closing a Kafka client's connection: a request with acks=0 failed");
+                tracing::debug!(client, %refusal, "closing a Kafka client's connection in place of a response");
                 break;
             }
         };

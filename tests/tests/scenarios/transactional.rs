@@ -6,8 +6,9 @@ use vltava_kafka::messages::describe_transactions_request::DescribeTransactionsR
 use vltava_kafka::messages::list_transactions_request::ListTransactionsRequest;
 use vltava_tests::fixtures::support::{create, three, wait_in_sync};
 use vltava_tests::fixtures::transactional_producer::{
-    Producer, Protocol, TRANSACTION, coordinator, count_committed,
+    Producer, Protocol, TRANSACTION, committed, coordinator, count_committed,
 };
+use vltava_tests::kafka::Connection;
 
 const TOPIC: &str = "payments";
 const PARTITIONS: i32 = 2;
@@ -82,4 +83,23 @@ fn transactions_stay_atomic_when_their_coordinator_dies() {
     assert_eq!(listed.transaction_states.iter().map(|it| &*it.transactional_id).collect::<Vec<_>>(), ["V2"]);
     producer.end(&cluster, false);
     cluster.assert_healthy();
+}
+
+/// A proxy holds back a commit until the client has retried it, and has begun its next transaction.
+#[test]
+fn a_delayed_commit_does_not_end_the_next_transaction() {
+    let cluster = three("");
+    create(&cluster, TOPIC, 1, 3, &[]);
+    let mut producer = Producer::begin(&cluster, Protocol::V1, "delayed", TOPIC);
+    producer.write(&cluster, 1, "committed");
+    let node = coordinator(&cluster, TRANSACTION, &producer.id).expect("it was there");
+    let mut abandoned = Connection::open(cluster.node(node).kafka[0]).expect("it listens");
+    abandoned.call(0, &ListTransactionsRequest::default()).expect("the connection is accepted");
+    let delayed = producer.end_request(true);
+    producer.end(&cluster, true);
+
+    producer.write(&cluster, 1, "aborted");
+    assert!(abandoned.call(3, &delayed).is_err(), "the connection is closed");
+    producer.end(&cluster, false);
+    assert_eq!(committed(&cluster, TOPIC), ["committed"]);
 }

@@ -15,6 +15,7 @@ use vltava_tests::fixtures::support::{RECOVERY, create, three, wait_in_sync};
 use vltava_tests::fixtures::transactional_producer::{
     GROUP, Producer, Protocol, ask, committed, coordinator, count_committed,
 };
+use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, cli, wait};
 
 const INPUT: &str = "orders";
@@ -46,7 +47,7 @@ impl Program {
     }
 
     /// Commits the group's offset in the transaction, and returns the error code.
-    fn try_commit(&self, cluster: &Cluster, (member, generation): Member<'_>, offset: i64) -> i16 {
+    fn try_commit(&self, cluster: &Cluster, member: Member<'_>, offset: i64) -> i16 {
         let Producer { protocol, id, identity: (producer_id, producer_epoch), .. } = &self.producer;
         if *protocol == Protocol::V1 {
             let request = AddOffsetsToTxnRequest {
@@ -58,6 +59,14 @@ impl Program {
             let added = self.producer.ask(cluster, 3, &request, |answer| answer.error_code);
             assert_eq!(added.error_code, 0, "{}", cluster.logs());
         }
+        let request = self.commit_request(member, offset);
+        let find = || coordinator(cluster, GROUP, id);
+        let code = |answer: &TxnOffsetCommitResponse| answer.topics[0].partitions[0].error_code;
+        code(&ask(cluster, find, self.producer.version((3, 5)), &request, code))
+    }
+
+    fn commit_request(&self, (member, generation): Member<'_>, offset: i64) -> TxnOffsetCommitRequest {
+        let Producer { id, identity: (producer_id, producer_epoch), .. } = &self.producer;
         let partition = TxnOffsetCommitRequestPartition {
             committed_offset: offset,
             committed_leader_epoch: -1,
@@ -68,7 +77,7 @@ impl Program {
             partitions: vec![partition],
             ..TxnOffsetCommitRequestTopic::default()
         };
-        let request = TxnOffsetCommitRequest {
+        TxnOffsetCommitRequest {
             transactional_id: id.clone(),
             group_id: id.clone(),
             producer_id: *producer_id,
@@ -77,10 +86,7 @@ impl Program {
             member_id: member.to_owned(),
             topics: vec![topic],
             ..TxnOffsetCommitRequest::default()
-        };
-        let find = || coordinator(cluster, GROUP, id);
-        let code = |answer: &TxnOffsetCommitResponse| answer.topics[0].partitions[0].error_code;
-        code(&ask(cluster, find, self.producer.version((3, 5)), &request, code))
+        }
     }
 
     fn commit(&self, cluster: &Cluster, offset: i64) {
@@ -301,4 +307,23 @@ fn members_by_grpc_wait_for_offsets_of_open_transactions() {
     });
     assert_eq!(read, "third\n", "{}", cluster.logs());
     cluster.assert_healthy();
+}
+
+/// A proxy holds back a request until the client has retried it, and has sent the offsets of its next transaction.
+#[test]
+fn delayed_offsets_do_not_join_the_next_transaction() {
+    let cluster = three(CONFIG);
+    create(&cluster, INPUT, 1, 3, &[]);
+    let mut program = Program::begin(&cluster, Protocol::V1, "delayed");
+    program.commit(&cluster, 1);
+    let node = coordinator(&cluster, GROUP, &program.producer.id).expect("it was there");
+    let mut abandoned = Connection::open(cluster.node(node).kafka[0]).expect("it listens");
+    let delayed = program.commit_request(NOBODY, 1);
+    abandoned.call(3, &delayed).expect("it is the latest connection");
+    program.end(&cluster, true);
+
+    program.commit(&cluster, 2);
+    assert!(abandoned.call(3, &delayed).is_err(), "the connection is closed");
+    program.end(&cluster, true);
+    assert_eq!(program.wait_stable_offset(&cluster), 2);
 }

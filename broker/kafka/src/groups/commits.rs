@@ -184,7 +184,7 @@ pub async fn commit_in_transaction(
             let group = request.group_id.into();
             let committed =
                 group_offsets::commit(context.transactions(), &context.caller, &group, &transaction, commit);
-            committed.await
+            committed.await.inspect_err(|refusal| context.close_if_stale(refusal))
         }
         Err(refusal) => Err(refusal),
     };

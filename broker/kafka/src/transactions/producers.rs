@@ -202,7 +202,7 @@ pub async fn end(context: &Context, request: EndTxnRequest) -> EndTxnResponse {
         let id = request.transactional_id.into();
         transactional::ask(context.transactions(), &context.caller, &id, Request::End(end)).await
     };
-    match ended.await {
+    match ended.await.inspect_err(|refusal| context.close_if_stale(refusal)) {
         Ok(producer) => {
             let (producer_id, producer_epoch) = producer_fields(producer);
             EndTxnResponse { producer_id, producer_epoch, ..EndTxnResponse::default() }

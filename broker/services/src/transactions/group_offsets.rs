@@ -9,6 +9,7 @@
 //! of a log position, the group's coordinator issues a guard, since it sees every marker.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_broker_core::requests::markers::{MarkerSpec, MarkerTarget};
@@ -17,6 +18,7 @@ use vltava_coordinator::transactions::{Producer, Version};
 use vltava_coordinator::{Commit, GroupId, OffsetKey, TransactionalId, VerificationGuard};
 use vltava_model::{ErrorClass, ErrorCode, Refusal};
 
+use super::connection_fence::{ConnectionFence, STALE_CONNECTION, STALE_CONNECTION_MESSAGE};
 use super::requests::{self, TransactionJoin};
 use super::{TransactionCoordinators, holds};
 use crate::groups::job::{Job, MarkerRequest};
@@ -68,7 +70,14 @@ pub async fn commit(
         &coordinators.groups,
         queue,
         group,
-        commit_job(group, transaction, None, commit.clone()),
+        commit_job(
+            coordinators.offsets_fence.clone(),
+            caller.connection,
+            group,
+            transaction,
+            None,
+            commit.clone(),
+        ),
     )
     .await?
     {
@@ -82,7 +91,14 @@ pub async fn commit(
         &coordinators.groups,
         queue,
         group,
-        commit_job(group, transaction, Some(guard), commit),
+        commit_job(
+            coordinators.offsets_fence.clone(),
+            caller.connection,
+            group,
+            transaction,
+            Some(guard),
+            commit,
+        ),
     )
     .await?
     {
@@ -95,14 +111,19 @@ pub async fn commit(
 type CommitJob = groups::JobWithReceiver<Result<CommitAttempt, ErrorCode>>;
 
 fn commit_job(
+    fence: Arc<ConnectionFence>,
+    connection: u64,
     group: &GroupId,
     transaction: &Transaction,
     verified: Option<VerificationGuard>,
     commit: Commit,
 ) -> CommitJob {
     let group = group.clone();
-    let producer = transaction.producer;
+    let Transaction { producer, version, .. } = *transaction;
     Job::new(move |turn| {
+        if version == Version::V1 {
+            fence.check(producer, connection)?;
+        }
         match turn.groups.commit_in_transaction(
             &mut turn.context,
             &group,
@@ -117,6 +138,9 @@ fn commit_job(
 }
 
 fn refused(group: &GroupId, code: ErrorCode) -> Refusal {
+    if code == STALE_CONNECTION {
+        return Refusal::new(code, STALE_CONNECTION_MESSAGE);
+    }
     Refusal::new(
         code,
         format!("group '{group}' cannot accept offset commits from this member or transaction now"),

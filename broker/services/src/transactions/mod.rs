@@ -13,12 +13,14 @@
 //! | `announcements` | tells leaders which partitions to verify ahead of their batches |
 //! | [`requests`] | requests to transactional ids that are coordinated here |
 //! | [`group_offsets`] | offsets that a consumer group commits in a transaction |
+//! | [`connection_fence`] | refuses requests that may belong to a producer's earlier transaction |
 //! | [`holds`] | delays new transactions in topics that a mirror's reversal is about to stop |
 //! | [`open`] | open transactions, for monitors and the log |
 //! | [`records`] | stored records, in Kafka's format |
 
 pub mod admission;
 mod announcements;
+pub mod connection_fence;
 mod deleted_topics;
 pub mod group_offsets;
 pub mod hanging;
@@ -45,6 +47,7 @@ use vltava_metadata::TopicImage;
 use vltava_mirror::cutover::holds::Holds;
 use vltava_model::Refusal;
 
+use self::connection_fence::ConnectionFence;
 use self::host::TransactionHost;
 use self::markers::InFlightRequests;
 use self::open::OpenTransactionStats;
@@ -96,6 +99,10 @@ vltava_model::send_and_sync! {
         marker_attempts: AtomicU64,
         announcement_permits: Arc<Semaphore>,
         holds: Arc<Mutex<Holds>>,
+        /// For EndTxn. It is not in the state machine, so that it outlasts a reload.
+        end_fence: Arc<ConnectionFence>,
+        /// For TxnOffsetCommit.
+        offsets_fence: Arc<ConnectionFence>,
         /// As of the last scan.
         pub open: ArcSwap<OpenTransactionStats>,
     }
@@ -112,6 +119,8 @@ impl TransactionCoordinators {
             marker_attempts: AtomicU64::new(0),
             announcement_permits: Arc::new(Semaphore::new(announcements::IN_FLIGHT_MAX)),
             holds: Arc::default(),
+            end_fence: Arc::default(),
+            offsets_fence: Arc::default(),
             open: ArcSwap::default(),
         }
     }

@@ -15,7 +15,7 @@ use vltava_broker_core::requests::membership::check_level;
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, may, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::transactions::{
-    Add, Producer, Request, TransactionRecord, TransactionState, Transactions,
+    Add, End, Producer, Request, TransactionRecord, TransactionState, Transactions, Version,
 };
 use vltava_coordinator::{GroupId, OffsetKey, TransactionalId};
 use vltava_metadata::Image;
@@ -23,6 +23,7 @@ use vltava_model::{ErrorCode, NodeId, PartitionIndex, Refusal};
 use vltava_proto::v1::{JoinTransactionRequest, NamedPartition};
 use vltava_transport::client_log;
 
+use super::connection_fence::{STALE_CONNECTION, STALE_CONNECTION_MESSAGE};
 use super::holds::HoldView;
 use super::job::{Announcement, Job};
 use super::{TOPIC, TransactionCoordinators, check_topic};
@@ -117,6 +118,7 @@ fn explain(state: &BrokerState, id: &TransactionalId, code: ErrorCode) -> Refusa
         ErrorCode::InvalidTxnState => format!("'{id}' has no open transaction that allows this request"),
         ErrorCode::PolicyViolation => format!("there are too many partitions in the transaction of '{id}'"),
         ErrorCode::InvalidRequest => "a transactional id must have 1 to 32,767 bytes".to_owned(),
+        STALE_CONNECTION => STALE_CONNECTION_MESSAGE.to_owned(),
         _ => format!("the coordinator of '{id}' can't answer now"),
     };
     Refusal::new(code, message)
@@ -143,8 +145,15 @@ pub async fn ask(
     }
     let is_init = matches!(request, Request::Init(_));
     let job_id = id.clone();
+    let fence = coordinators.end_fence.clone();
+    let connection = caller.connection;
     let job = Job::deferred(move |turn, reply| {
         let token = turn.waiting.add(reply);
+        if let Request::End(End { producer, version: Version::V1, .. }) = request
+            && let Err(code) = fence.check(producer, connection)
+        {
+            return turn.output.replies.push((token, Err(code)));
+        }
         turn.transactions.handle(&mut turn.context, token, &job_id, request, turn.output);
     });
     send(coordinators, id, job).await.map_err(|refusal| match refusal.code {
@@ -183,6 +192,7 @@ pub async fn add_and_announce(
 ) -> Result<Producer, Refusal> {
     authorise(caller, Operation::Write, &Resource::TransactionalId(id.as_str()))?;
     check_partitions(coordinators, caller, id, &add.partitions).await?;
+    coordinators.end_fence.record(add.producer, caller.connection);
     let job_id = id.clone();
     let job = Job::deferred(move |turn, reply| {
         let token = turn.waiting.add(reply);
@@ -267,6 +277,7 @@ pub async fn add_offsets(
         Refusal::new(ErrorCode::CoordinatorNotAvailable, message)
     })?;
     let partitions = vec![OffsetKey { topic: OFFSETS.name.into(), partition: partition.partition }];
+    coordinators.end_fence.record(producer, caller.connection);
     // No client may write to that topic directly.
     ask(coordinators, &Caller::node(), id, Request::Add(Add { producer, partitions })).await
 }

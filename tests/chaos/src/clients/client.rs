@@ -12,7 +12,6 @@ use vltava_history::event::{
 use vltava_load::{Run, Topic};
 use vltava_model::Offset;
 
-use super::Library;
 use super::config::{ClientConfig, Workload};
 use super::session::{CallError, DriverEvent, Session};
 use crate::faults::CLIENT_SILENCE;
@@ -320,11 +319,6 @@ impl RecordingClient<'_> {
         result?;
         if commits {
             self.run.note_commit(&self.config.name());
-        }
-        // In version 1 of the protocol, a late EndTxn or TxnOffsetCommit would apply to the next transaction.
-        // That is a documented limit, and only a new epoch avoids it.
-        if self.config.library == Library::Librdkafka && self.may_have_retried_since(invoked) {
-            return Err(CallError::Failed("a request of its last transaction may still arrive".to_owned()));
         }
         if is_processor && !commits {
             (0..self.input.partitions.len()).for_each(|index| self.forget_position(index));
