@@ -10,9 +10,14 @@ const { Kafka, Partitioners, logLevel } = require("kafkajs");
 const POLL_MS = 200;
 // The default of five retries covers about ten seconds, where the other libraries wait for two minutes.
 const RETRY = { retries: 60, maxRetryTime: 2000 };
+// The records of one call, if the sends overlap.
+const RECORDS_PER_SEND = 2;
+// After these errors of a leader change, KafkaJS can lose or duplicate the records of overlapping sends with any broker.
+// NOT_ENOUGH_REPLICAS is not among them, because it is how a broker asks for a retry on purpose.
+const LEADER_CHANGE = /^Failed to send messages: .*(not the leader|no leader|does not host|connection)/i;
 
 function describe(error) {
-  return `${error.name}: ${error.type ?? error.cause?.type ?? ""} ${error.message}`;
+  return `${error.name}: ${error.type ?? error.cause?.type ?? ""} ${error.message}`.replaceAll("\n", " ");
 }
 
 // KafkaJS partitions a record again for each retry. After partitions were added, that stores it in two of them, and the next record
@@ -31,6 +36,10 @@ class Session {
   lines = [];
   received = [];
   crashes = [];
+  // While sends overlap: the records that wait for their call, and the results of the calls.
+  overlap = null;
+  hasMetLeaderChange = false;
+  hasUnreliableSequences = false;
 
   async open(topic, ...properties) {
     const config = Object.fromEntries(properties.map((pair) => pair.split("=", 2)));
@@ -42,16 +51,22 @@ class Session {
       connectionTimeout: 30000,
       retry: RETRY,
       logLevel: process.env.VLTAVA_CLIENT_DEBUG ? logLevel.DEBUG : logLevel.WARN,
-      logCreator: () => ({ log }) => console.error(config["client.id"], JSON.stringify(log)),
+      logCreator: () => ({ log }) => {
+        // The log is the only place where KafkaJS reports a retry.
+        this.hasMetLeaderChange ||= LEADER_CHANGE.test(log.message);
+        console.error(config["client.id"], JSON.stringify(log));
+      },
     });
     if (!config["group.id"]) {
-      this.producer = kafka.producer({
-        idempotent: true,
-        maxInFlightRequests: 1,
-        transactionalId: config["transactional.id"],
-        createPartitioner: createStablePartitioner,
-        retry: RETRY,
-      });
+      this.createProducer = () =>
+        kafka.producer({
+          idempotent: true,
+          maxInFlightRequests: 1,
+          transactionalId: config["transactional.id"],
+          createPartitioner: createStablePartitioner,
+          retry: RETRY,
+        });
+      this.producer = this.createProducer();
       await this.producer.connect();
       return;
     }
@@ -73,18 +88,57 @@ class Session {
 
   strict() {}
 
-  // Concurrent sends, and sends to several partitions, can lose records with any broker.
-  async "send-keyed"(number, topic, encoded) {
-    const value = Buffer.from(encoded, "base64");
-    const [written] = await (this.transaction ?? this.producer).send({ topic, messages: [{ key: value, value }] });
-    this.lines.push(written ? `delivered ${number} ${written.baseOffset}` : `undelivered ${number} no result`);
+  "overlap-sends"() {
+    this.overlap = { unsent: [], results: [] };
+    this.hasMetLeaderChange = false;
   }
 
-  flush() {}
+  async "send-keyed"(number, topic, encoded) {
+    const record = { number, topic, value: Buffer.from(encoded, "base64") };
+    if (!this.overlap) {
+      this.lines.push(...(await this.send([record])));
+    } else if (this.overlap.unsent.push(record) === RECORDS_PER_SEND) {
+      this.startSend();
+    }
+  }
+
+  // Returns an event for each record. The result does not say which partition a record went to.
+  async send(records) {
+    const messages = records.map(({ value }) => ({ key: value, value }));
+    const [written] = await (this.transaction ?? this.producer).send({ topic: records[0].topic, messages });
+    const offset = records.length === 1 ? written?.baseOffset : -1;
+    return records.map(({ number }) => (written ? `delivered ${number} ${offset}` : `undelivered ${number} no result`));
+  }
+
+  startSend() {
+    const records = this.overlap.unsent.splice(0);
+    const failed = (error) => records.map(({ number }) => `undelivered ${number} ${describe(error)}`);
+    this.overlap.results.push(this.send(records).catch(failed));
+  }
+
+  async flush() {
+    if (!this.overlap) return;
+    if (this.overlap.unsent.length > 0) this.startSend();
+    const events = (await Promise.all(this.overlap.results)).flat();
+    this.overlap = null;
+    this.hasUnreliableSequences = this.hasMetLeaderChange;
+    this.lines.push(...(this.hasMetLeaderChange ? events.map((event) => `unreliable ${event.split(" ")[1]}`) : events));
+    if (!this.transaction) await this.renewSequences();
+  }
+
+  // KafkaJS may have rewound the sequence numbers of stored records, so that later ones would pass for duplicates.
+  async renewSequences() {
+    if (!this.hasUnreliableSequences) return;
+    this.hasUnreliableSequences = false;
+    await this.producer.disconnect();
+    this.producer = this.createProducer();
+    await this.producer.connect();
+  }
 
   init() {}
 
   async begin() {
+    await this.renewSequences();
     this.transaction = await this.producer.transaction();
   }
 
@@ -116,7 +170,7 @@ async function serve(socket) {
       await method(...words);
       session.lines.push("ok");
     } catch (error) {
-      session.lines.push(`failed ${describe(error).replaceAll("\n", " ")}`);
+      session.lines.push(`failed ${describe(error)}`);
     }
     socket.write(`${session.lines.splice(0).join("\n")}\n`);
   }

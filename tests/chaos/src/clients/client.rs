@@ -144,7 +144,9 @@ impl<'a> RecordingClient<'a> {
                     }));
                     self.fetched.insert(index);
                 }
-                DriverEvent::CommittedOffset { .. } | DriverEvent::Row(_) => {}
+                DriverEvent::CommittedOffset { .. }
+                | DriverEvent::Row(_)
+                | DriverEvent::Unreliable { .. } => {}
             }
         }
         result

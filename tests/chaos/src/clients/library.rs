@@ -55,6 +55,11 @@ impl Library {
         self.has_idempotence() && self != Self::Pubsub
     }
 
+    /// Whether the application's calls decide which records share a request. Other libraries batch by themselves.
+    pub fn has_application_batching(self) -> bool {
+        self == Self::Kafkajs
+    }
+
     /// With Kafka too, records that the old librdkafka aborts while its coordinator moves can be committed.
     pub fn has_reliable_aborts(self) -> bool {
         self != Self::Librdkafka2020

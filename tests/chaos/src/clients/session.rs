@@ -11,6 +11,7 @@
 //! | `strict` | makes `poll` fail for every error that the library returns | |
 //! | `send NUMBER TOPIC PARTITION VALUE` | sends a record without waiting | later `delivered NUMBER OFFSET` or `undelivered NUMBER REASON` |
 //! | `send-keyed NUMBER TOPIC VALUE` | also uses the value as the key, from which the library chooses the partition | the same |
+//! | `overlap-sends` | until `flush`, makes KafkaJS send several records in one call, and not wait for a call before the next | `unreliable NUMBER` for each, if it retried after a leader change |
 //! | `flush` | waits for all deliveries | |
 //! | `init`, `begin`, `send-offsets PARTITION=OFFSET...`, `commit`, `abort` | the calls of transactions | |
 //! | `poll` | polls briefly, and fails only if the consumer can't continue | `record PARTITION OFFSET VALUE`; `rebalanced PARTITION` when one is assigned or revoked |
@@ -55,6 +56,10 @@ pub enum DriverEvent {
         number: u64,
         reason: String,
     },
+    /// The library may have lost or duplicated the record by its own fault, whatever it has reported.
+    Unreliable {
+        number: u64,
+    },
     Record {
         index: usize,
         offset: Offset,
@@ -81,6 +86,7 @@ impl DriverEvent {
             ["undelivered", number, reason @ ..] => {
                 Self::Undelivered { number: number.parse().ok()?, reason: reason.join(" ") }
             }
+            ["unreliable", number] => Self::Unreliable { number: number.parse().ok()? },
             ["record", index, offset, value] => Self::Record {
                 index: index.parse().ok()?,
                 offset: Offset::new(offset.parse().ok()?),

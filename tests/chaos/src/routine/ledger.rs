@@ -49,6 +49,8 @@ struct Entry {
     /// It rises with each record of the topic.
     number: usize,
     is_idempotent: bool,
+    /// Whether it may be stored only once, although it has no order among its producer's records.
+    is_unique: bool,
     outcome: Outcome,
     /// Where it was first read.
     position: Option<Position>,
@@ -75,6 +77,7 @@ impl Ledger {
             producer: producer.to_owned(),
             number: self.sent,
             is_idempotent,
+            is_unique: false,
             outcome: Outcome::Unknown,
             position: None,
             is_removed: false,
@@ -86,6 +89,13 @@ impl Ledger {
     pub fn resolve(&mut self, value: &str, outcome: Outcome) {
         if let Some(entry) = self.entries.get_mut(value) {
             entry.outcome = outcome;
+        }
+    }
+
+    /// Forbids duplicates of a record that was not registered as idempotent, also those that were already read.
+    pub fn require_unique(&mut self, value: &str) {
+        if let Some(entry) = self.entries.get_mut(value) {
+            entry.is_unique = true;
         }
     }
 
@@ -149,7 +159,8 @@ impl Ledger {
         *self = Self { sent: self.sent, ..Self::default() };
     }
 
-    /// Describes the aborted records that were read, and the acknowledged ones that are out of order.
+    /// Describes the aborted records that were read, the acknowledged ones that are out of order, and the duplicates of
+    /// unique ones.
     pub fn check_log(&self) -> Vec<String> {
         let mut violations = Vec::new();
         let mut latest = BTreeMap::new();
@@ -159,6 +170,8 @@ impl Ledger {
                 let readers = self.received.keys().filter(|reader| self.has_received(reader, *position));
                 let readers: Vec<&String> = readers.collect();
                 violations.push(format!("{value} was aborted, but {readers:?} read it at {position}"));
+            } else if let Some(first) = entry.position.filter(|first| entry.is_unique && first != position) {
+                violations.push(format!("{value} is duplicated, at {first} and at {position}"));
             } else if entry.outcome == Outcome::Acknowledged
                 && entry.is_idempotent
                 && let Some(before) = latest.insert((&entry.producer, position.partition), entry.number)
@@ -241,5 +254,15 @@ mod tests {
         ledger.remove_before(&[(0, Offset::new(1))].into());
         assert_eq!(ledger.remove_last_records()[0].value, values[2]);
         assert_eq!(ledger.required(), [values[1].clone()].into());
+    }
+
+    #[test]
+    fn a_duplicate_counts_once_its_record_is_required_to_be_unique() {
+        let mut ledger = Ledger::default();
+        let value = write(&mut ledger, false, Outcome::Acknowledged);
+        assert_eq!([0, 1].map(|offset| read(&mut ledger, &value, offset)), [Ok(()), Ok(())]);
+        assert!(ledger.check_log().is_empty());
+        ledger.require_unique(&value);
+        assert_eq!(ledger.check_log().len(), 1);
     }
 }

@@ -33,6 +33,9 @@ const PAUSE: Duration = Duration::from_millis(400);
 /// A member is replaced after this many errors in a row.
 const MEMBER_FAILURES_MAX: u32 = 20;
 const ABORT_PROBABILITY: f64 = 0.25;
+/// The other cycles of such a library wait for each record, which lets the ledger check their order, and also what
+/// becomes of them in a leader change.
+const OVERLAP_PROBABILITY: f64 = 0.5;
 
 /// An application that runs until this is dropped.
 pub struct RunningApplication {
@@ -141,16 +144,23 @@ impl Worker {
         values.iter().for_each(|value| ledger.resolve(value, outcome));
     }
 
-    /// Sends some records, and returns their values once the library has reported all of them as delivered.
+    /// Sends some records, and returns the values of the reliable ones once the library has reported all of them.
     async fn write(&mut self, session: &mut Session) -> Result<Vec<String>, CallError> {
         let topic = self.application.topic;
         let name = self.application.name();
         let mut values = Vec::new();
         let mut events = Vec::new();
+        let library = self.application.library;
+        let is_overlapping =
+            library.has_application_batching() && self.random.random_bool(OVERLAP_PROBABILITY);
         let sent = async {
+            if is_overlapping {
+                self.call(session, "overlap-sends", &mut events).await?;
+            }
             for number in 0..RECORDS_PER_CYCLE {
+                // Concurrent calls have no order.
                 let value =
-                    self.context.ledger(topic).register(&name, self.application.library.has_idempotence());
+                    self.context.ledger(topic).register(&name, library.has_idempotence() && !is_overlapping);
                 let command =
                     format!("send-keyed {number} {} {}", topic.name(), BASE64_STANDARD.encode(&value));
                 values.push(value);
@@ -163,6 +173,7 @@ impl Worker {
         };
         let result = sent.await;
         let mut delivered = Vec::new();
+        let mut unreliable = Vec::new();
         let mut failure = None;
         for event in events {
             match event {
@@ -170,8 +181,15 @@ impl Worker {
                     delivered.extend(values.get(number as usize).cloned())
                 }
                 DriverEvent::Undelivered { reason, .. } => failure = failure.or(Some(reason)),
+                DriverEvent::Unreliable { number } if is_overlapping => {
+                    unreliable.extend(values.get(number as usize))
+                }
                 _ => {}
             }
+        }
+        if is_overlapping {
+            let mut ledger = self.context.ledger(topic);
+            delivered.iter().for_each(|value| ledger.require_unique(value));
         }
         if !topic.is_transactional {
             self.resolve(&delivered, Outcome::Acknowledged);
@@ -181,10 +199,10 @@ impl Worker {
             return Err(CallError::Failed(format!("delivery: {reason}")));
         }
         result?;
-        if delivered.len() != values.len() {
+        if delivered.len() + unreliable.len() != values.len() {
             return Err(CallError::Violation("flush returned before each record had one outcome".to_owned()));
         }
-        Ok(values)
+        Ok(delivered)
     }
 
     async fn produce(&mut self, session: &mut Session) -> Result<(), CallError> {
