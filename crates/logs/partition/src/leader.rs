@@ -388,7 +388,7 @@ impl Leader {
 
     /// Whether nothing may be committed now: the ISR has too few members or racks by this broker's config,
     /// or the controller, whose config may be newer, has eligible leader replicas outside the ISR.
-    pub(crate) fn is_commit_blocked(&self, ctx: &Context) -> bool {
+    fn is_commit_blocked(&self, ctx: &Context) -> bool {
         self.isr.has_eligible_outside_isr() || !ctx.is_enough(self.isr.committed().iter().copied())
     }
 

@@ -79,15 +79,6 @@ impl Partition {
         }
     }
 
-    /// Whether this is a leader that refuses `acks=all` because its ISR is too small.
-    pub fn is_commit_blocked(&mut self, now: Time) -> bool {
-        let mut is_blocked = false;
-        self.with_role(now, &mut Vec::new(), |ctx, role| {
-            is_blocked = matches!(role, Role::Leader(leader) if leader.is_commit_blocked(ctx));
-        });
-        is_blocked
-    }
-
     /// Restores a high watermark of an earlier process. Call it before the first step.
     pub fn restore_watermark(&mut self, stored: StoredWatermark) {
         self.log.restore_watermark(stored);
