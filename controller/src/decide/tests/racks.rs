@@ -128,7 +128,10 @@ fn assignments_in_too_few_racks_are_refused_with_the_racks_that_exist() {
     let mut cluster = in_racks("aab");
     for (topic, code) in [
         (new_topic("t", &[&[1, 3], &[1, 2]], &[TWO_RACKS]), "INVALID_REPLICA_ASSIGNMENT"),
-        (new_topic("t", &[], &[TWO_RACKS]), "INVALID_REPLICATION_FACTOR"),
+        (
+            NewTopic { replication_factor: 1, ..new_topic("t", &[], &[TWO_RACKS]) },
+            "INVALID_REPLICATION_FACTOR",
+        ),
         (NewTopic { replication_factor: 3, ..new_topic("t", &[], &[(TWO_RACKS.0, "3")]) }, "INVALID_CONFIG"),
     ] {
         let error = create(&mut cluster, topic).unwrap();

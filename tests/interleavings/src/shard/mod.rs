@@ -6,7 +6,7 @@ mod worker;
 use std::sync::{Arc, Weak};
 
 use shuttle::thread;
-use vltava_model::{Offset, TopicPartition};
+use vltava_model::{LeaderEpoch, Offset, TopicPartition};
 use vltava_storage::MemoryStorage;
 
 // The product's `threads.rs` imports its types from modules with these names.
@@ -24,9 +24,11 @@ include!(concat!(env!("OUT_DIR"), "/standby.rs"));
 struct CommitGate(Mutex<()>);
 
 impl JournalObserver for CommitGate {
-    fn synced(&self, _: TopicPartition, _: Offset) {
+    fn synced(&self, _: TopicPartition, _: Offset, _: Option<LeaderEpoch>) {
         drop(self.0.lock());
     }
+
+    fn save_durable_ends(&self) {}
 
     fn failed(&self, error: &JournalError) {
         panic!("{error}");

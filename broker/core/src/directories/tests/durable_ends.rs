@@ -20,6 +20,7 @@ fn killed_after_checkpoint(level: Level) -> MemoryStorage {
     let storage = MemoryStorage::new();
     let directories = open_at(&storage, level);
     let mut logs = [0, 1].map(|index| open_log(&directories, index).unwrap());
+    ensure_durable(&directories, &mut logs[0], 0, Journaling::Each);
     directories.replay_done();
     append(&directories, &mut logs[0], 0, 10);
     // Far more than the journal holds.

@@ -26,6 +26,8 @@ fn an_idle_log_is_compacted_to_its_end_and_continues_after_a_crash() {
             open(&storage, RecoveryInput { recovery_point: Some(Offset::ZERO), ..RecoveryInput::default() });
         assert_eq!(log.last_append().map(|last| last.at_ms), Some(5), "{mode:?}");
         append(&mut log, 1, &[("user", Some("new"))]);
+        assert_eq!(offsets(&log), [1, 2], "{mode:?}");
+        log.seal_active().unwrap();
         compact(&mut log, settings(2 * HOUR_MS));
         assert_eq!(offsets(&log), [2], "{mode:?}");
     }
