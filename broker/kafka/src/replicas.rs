@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_broker_core::requests::{Operation, Resource, TopicRef, authorise, disks, inspect, target};
+use vltava_broker_core::requests::{Operation, Resource, TopicRef, authorise, disks, inspect, read, target};
 use vltava_kafka::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use vltava_kafka::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -65,6 +65,12 @@ async fn epoch_end(
     let Some(requested_epoch) = epoch(requested.leader_epoch) else { return Ok((-1, -1)) };
     let expected = epoch(requested.current_leader_epoch);
     let found = inspect::epoch_end(&context.state, &handle, expected, requested_epoch).await?;
+    // A consumer that has read beyond the answer would go back or fail, although another replica may have its records.
+    // An error would also stall the consumers that have not. With an open end, each one's fetch decides.
+    let is_log_end = found.is_some_and(|found| found.end == handle.shared().log_end());
+    if is_log_end && read::may_lack_records(&context.state, handle.shared()) {
+        return Ok((requested.leader_epoch, i64::MAX));
+    }
     Ok(found.map_or((-1, -1), |found| (found.epoch.get() as i32, offset(found.end))))
 }
 

@@ -41,11 +41,16 @@ pub(super) fn volume_points(table: &str) -> Vec<PathBuf> {
 }
 
 /// The mount point of the device that holds a path.
-fn file_system_of<'a>(entries: &[Entry], path: &'a Path) -> &'a Path {
-    let has_device = |dir: &&Path| {
-        entries.iter().any(|entry| entry.bind_source.is_none() && entry.point.as_path() == *dir)
-    };
-    path.ancestors().find(has_device).unwrap_or(Path::new("/"))
+fn file_system_of(entries: &[Entry], path: &Path) -> PathBuf {
+    let mut unused: Vec<&Entry> = entries.iter().collect();
+    let mut path = path.to_owned();
+    // Each bind mount is followed only once, because one can show its own mount point.
+    while let Some(at) = path.ancestors().find_map(|dir| unused.iter().position(|entry| entry.point == dir)) {
+        let entry = unused.remove(at);
+        let Some(source) = &entry.bind_source else { return entry.point.clone() };
+        path = source.join(path.strip_prefix(&entry.point).expect("the mount point is an ancestor"));
+    }
+    PathBuf::from("/")
 }
 
 /// The table writes white space and backslashes as a backslash and three octal digits.
@@ -75,6 +80,8 @@ mod tests {
             /srv/data /same none bind 0 0
             /mnt/my\040disk/a /mnt/my\040disk/b none rbind
             /mnt/my\040disk/data /var/lib/vltava none nofail,bind
+            /mnt/my\040disk/more /var/lib/vltava/nested none bind
+            /itself /itself none bind
             incomplete";
         assert_eq!(volume_points(table), ["/mnt/my disk", "/var/lib/vltava"].map(PathBuf::from));
     }

@@ -45,7 +45,7 @@ fn command(path: &Path) -> Option<&'static str> {
         // The journal and Raft's files are inspected as whole directories.
         Some("journal" | "wal" | "snapshot") => None,
         _ => {
-            let known = ["lock", "vltava.lock", "identity", "db", "conf", "witness"];
+            let known = ["lock", "vltava.lock", "identity", "db", "conf", "witness", "has-log-state"];
             let is_known = known.contains(&name)
                 || path.components().any(|part| {
                     ["reserve", "log", "blobs", "remote-cache"].iter().any(|dir| part.as_os_str() == *dir)

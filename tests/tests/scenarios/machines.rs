@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 
 use vltava_client::{Admin, Client};
 use vltava_cluster::free_port;
+use vltava_kafka::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
 use vltava_model::ErrorCode;
 use vltava_proto::v1::FetchRequest;
 use vltava_tests::fixtures::api::Api;
@@ -17,6 +20,7 @@ use vltava_tests::fixtures::move_commands::ask;
 use vltava_tests::fixtures::quorum::{directory, wait_quorum};
 use vltava_tests::fixtures::store_identity::copy;
 use vltava_tests::fixtures::support::{assert_replicas_agree, create, three};
+use vltava_tests::kafka::Connection;
 use vltava_tests::{Cluster, ClusterOptions, Role, machine};
 
 use crate::disks::SmallDisk;
@@ -322,6 +326,7 @@ fn a_leader_that_has_lost_its_last_seconds_hands_over_and_resets_no_consumer() {
     let old = snapshot(&cluster, leader);
     wait_healthy(&mut cluster);
     records += &produce(&cluster, TOPIC, "new");
+    let epoch = cluster.describe(TOPIC).expect("it exists")["partitions"][0]["leader_epoch"].as_i64();
 
     let others: Vec<u32> = (2..=4).filter(|id| *id != leader).collect();
     for id in &others {
@@ -342,6 +347,13 @@ fn a_leader_that_has_lost_its_last_seconds_hands_over_and_resets_no_consumer() {
         api.fetch(request).map(drop).map_err(|error| error.code()),
         Err(ErrorCode::NotLeaderOrFollower)
     );
+    let leader_epoch = epoch.expect("it has a leader epoch") as i32;
+    let partitions = vec![OffsetForLeaderPartition { leader_epoch, ..Default::default() }];
+    let topics = vec![OffsetForLeaderTopic { topic: TOPIC.to_owned(), partitions }];
+    let mut connection = Connection::open(cluster.node(leader).kafka[0]).expect("it listens");
+    let response = connection.call(4, &OffsetForLeaderEpochRequest { topics, ..Default::default() });
+    let end = response.expect("it answers").topics[0].partitions[0].end_offset;
+    assert!(end >= offset as i64, "a consumer that validates its position would go back to {end}");
 
     others.into_iter().for_each(|id| cluster.spawn(id));
     wait_healthy(&mut cluster);

@@ -98,7 +98,10 @@ fn a_leader_that_restarts_without_followers_serves_committed_records_and_reports
     cluster.kill(3);
     cluster.wait_isr(TOPIC, 0, 1);
     let checkpoint = cluster.log_dirs(2)[0].join("high-watermark-checkpoint");
-    cluster.eventually("the checkpoint", || checkpoint.metadata().map_err(|error| error.to_string()));
+    cluster.eventually("the stored high watermark", || {
+        let shown = cluster.cli(&["inspect", "checkpoint", checkpoint.to_str().expect("it is text")]).out;
+        if shown.contains("has high watermark 2,") { Ok(()) } else { Err(shown) }
+    });
     let restart = |cluster: &mut Cluster| {
         cluster.kill(2);
         cluster.spawn(2);

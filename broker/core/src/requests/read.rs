@@ -269,7 +269,7 @@ pub async fn confirm_leadership(state: &Arc<BrokerState>, position: &Position) -
 
 /// Whether this leader has appended nothing, and eligible replicas have yet to compare their logs with its own. It would not
 /// know if its disk had lost its newest records.
-fn may_lack_records(state: &BrokerState, shared: &PartitionShared) -> bool {
+pub fn may_lack_records(state: &BrokerState, shared: &PartitionShared) -> bool {
     matches!(*shared.role(), ReplicaRole::Leading { epoch_start, .. } if epoch_start == shared.log_end())
         && state.image().partition(shared.partition()).is_some_and(|known| !known.elr.is_empty())
 }

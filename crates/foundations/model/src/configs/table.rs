@@ -192,8 +192,8 @@ keys! {
          regardless of this value.");
     MIN_INSYNC_REPLICAS = cluster_wide_default("min.insync.replicas", "min.insync.replicas",
         integer(1, 32_767), "2", "2",
-        "The minimum number of in-sync replicas required to accept a write with acks=all, capped at the \
-         replication factor. Unlike Kafka's 1, the default of 2 lets every such write survive the loss of \
+        "The minimum number of in-sync replicas required to accept a write with acks=all or acks=1, capped at \
+         the replication factor. Unlike Kafka's 1, the default of 2 lets every such write survive the loss of \
          one node.");
     FLUSH_MESSAGES = cluster_wide_default("flush.messages", "log.flush.interval.messages",
         integer(1, i64::MAX), "1", "1",
@@ -247,6 +247,12 @@ keys! {
         ConfigKind::Boolean, "false", "false",
         "Whether an out-of-sync replica can become leader when no other is available. Acknowledged records \
          that it lacks are lost.");
+    #[doc(hidden)]
+    UNSAFE_LEADER_ACKS_ENABLE = cluster_wide_default("unsafe.leader.acks.enable", "unsafe.leader.acks.enable",
+        ConfigKind::Boolean, "false", "true",
+        "Whether the leader alone acknowledges a write with acks=1, as in Kafka. A change of leader can then \
+         lose acknowledged records. Otherwise such a write waits like one with acks=all, unless flush.messages \
+         is greater than 1. Kafka has no such config.");
 
     NUM_PARTITIONS = cluster("num.partitions", integer(1, 100_000), "1", "6",
         "The default number of partitions of a new topic.");
@@ -320,8 +326,8 @@ keys! {
     /// each change against the assignments, and all nodes must apply it at the same metadata offset.
     RACK_KEYS:
     MIN_INSYNC_RACKS = cluster_wide_default("min.insync.racks", "min.insync.racks", integer(1, 32_767), "1", "2",
-        "The minimum number of racks that the in-sync replicas must span to accept a write with acks=all. \
-         With 2, every such write survives the loss of a whole rack. Kafka has no such config.");
+        "The minimum number of racks that the in-sync replicas must span to accept a write with acks=all or \
+         acks=1. With 2, every such write survives the loss of a whole rack. Kafka has no such config.");
     LEADER_PREFERRED_RACKS = cluster_wide_default("leader.preferred.racks", "leader.preferred.racks",
         ConfigKind::Racks, "", "eu-central-1a,eu-central-1b",
         "The racks in which leaders should be, most preferred first. A replica in another rack leads only \
@@ -518,12 +524,6 @@ keys! {
         ConfigKind::Text, "", "5b1c0e9ad2f34c7e8a6b3d9f01c2e4a7",
         "The cluster whose built-in schema registry writes to the topic `_schemas`. The registry sets this \
          before its first write. It has no effect on other topics. Kafka has no such config.");
-    #[doc(hidden)]
-    UNSAFE_LEADER_ACKS_ENABLE = cluster_wide_default("unsafe.leader.acks.enable", "unsafe.leader.acks.enable",
-        ConfigKind::Boolean, "false", "true",
-        "Whether the leader alone acknowledges a write with acks=1, as in Kafka. A change of leader can then \
-         lose acknowledged records. Otherwise such a write waits like one with acks=all, unless flush.messages \
-         is greater than 1. Kafka has no such config.");
     UNSAFE_PARTITION_GROWTH_ENABLE = cluster_wide_default("unsafe.partition.growth.enable",
         "unsafe.partition.growth.enable", ConfigKind::Boolean, "false", "true",
         "Whether partitions can be added while scheduled or key-ordered records are unfinished. That is safe \

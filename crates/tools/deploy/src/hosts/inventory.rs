@@ -217,11 +217,12 @@ impl Inventory {
         config.set("controller.quorum.voters", voters.collect::<Vec<_>>());
         config.set("listeners", listeners);
         config.set("advertised.listeners", node.listeners(&node.host));
-        // Without the property, the topics of a single broker gain replicas when others join.
-        if brokers > 1 {
+        // The nodes can run a release whose default is one replica. With fewer brokers, the property would keep topics
+        // from gaining replicas when others join.
+        if brokers == 3 {
             config.set("default.replication.factor", brokers);
         }
-        config.set("min.insync.replicas", brokers.min(2));
+        config.set("min.insync.replicas", 2);
         if let Some(rack) = &node.rack {
             config.set("broker.rack", rack.as_str());
         }
@@ -256,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn an_inventory_of_release_0_5_0_gives_the_same_config() {
+    fn an_inventory_of_release_0_5_0_is_still_understood() {
         let inventory =
             parse("1 A voter rack=x ssh=me@a port-offset=10 # first\n2 b\nmin.insync.replicas = 1").unwrap();
         let expected = r#"
@@ -266,7 +267,6 @@ mod tests {
             controller.quorum.voters = ["1@A:7103"]
             listeners = ["KAFKA://0.0.0.0:9102", "GRPC://0.0.0.0:7102", "CONTROLLER://0.0.0.0:7103", "HTTP://0.0.0.0:8102"]
             advertised.listeners = ["KAFKA://A:9102", "GRPC://A:7102", "CONTROLLER://A:7103"]
-            default.replication.factor = 2
             min.insync.replicas = 1"#;
         assert_eq!(
             inventory.config(&inventory.nodes[0], &Properties::default()),
@@ -285,7 +285,7 @@ mod tests {
         let controller = inventory.config(&inventory.nodes[0], &Properties::default());
         assert_eq!(controller.list("advertised.listeners"), ["CONTROLLER://a:7093"]);
         assert!(controller.text("default.replication.factor").is_none());
-        assert_eq!(controller.text("min.insync.replicas").unwrap(), "1");
+        assert_eq!(controller.text("min.insync.replicas").unwrap(), "2");
         assert_eq!(inventory.servers(), "b:2");
         assert_eq!(inventory.nodes[1].names(), ["b", "public"]);
     }
