@@ -219,6 +219,7 @@ async fn authorise_metrics(
         listener: listener_access.listener.clone(),
         host,
         connection: Caller::next_connection(),
+        used_until: 0,
         open_connection: None,
         expires: None,
         session: None,

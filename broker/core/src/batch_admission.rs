@@ -6,8 +6,8 @@
 //! | position | evidence of an earlier outstanding batch | verdict |
 //! |---|---|---|
 //! | `Decided` | not needed | as the log says: append, duplicate, or a permanent error |
-//! | `First`, `Unknown`, `Gap` | the previous batch got a retriable error here in the last 30 s | retry |
-//! | `First`, `Unknown` | the previous batch got a permanent error here in the last second | retry |
+//! | `First`, `Unknown` | the first attempt on this connection since the previous batch was refused here | retry |
+//! | `Gap` | the same, if that error was retriable | retry |
 //! | `Unknown` | the first attempt at a new leader, unless the client is [`ClientKind::Legacy`] | retry |
 //! | `Gap` | the first attempt at a new leader | retry |
 //! | `First`, `Unknown` | none | append |
@@ -35,15 +35,9 @@ use crate::recent_map::RecentMap;
 /// The error of [`Verdict::Retry`]. Kafka's clients get `NOT_ENOUGH_REPLICAS`, which all of them retry.
 pub const RETRY_CODE: ErrorCode = ErrorCode::ThrottlingQuotaExceeded;
 
-/// How long a batch waits for a refused predecessor that is not sent again. It is Kafka's default `request.timeout.ms`.
-const WAIT_AFTER_RETRIABLE: Duration = Duration::from_secs(30);
-
-/// The same after a permanent error. Most clients continue without that batch, but some split it and send the parts at once.
-const WAIT_AFTER_PERMANENT: Duration = Duration::from_secs(1);
-
-/// How long a batch can still be outstanding at a former leader. By default, a client uses its metadata for five
-/// minutes, and waits at most one for a response.
-const NEW_LEADER_PERIOD: Duration = Duration::from_secs(6 * 60);
+/// How long a batch can still be outstanding after its refusal, or at a former leader. By default, a client uses its
+/// metadata for five minutes, and waits at most one for a response.
+const OUTSTANDING_PERIOD: Duration = Duration::from_secs(6 * 60);
 
 /// A refusal is remembered for at least this many later ones. It is needed only until its producer's next attempt.
 const GENERATION_ENTRIES: usize = 100_000;
@@ -157,6 +151,9 @@ impl BatchEnd {
 struct RefusedBatch {
     at: Instant,
     is_retriable: bool,
+    /// The connection on which the next batch has since been told to retry. An abandoned connection can deliver the same
+    /// batches as its successor, so an attempt on another one says nothing about the client.
+    retried_on: Option<u64>,
 }
 
 impl BatchAdmission {
@@ -169,34 +166,46 @@ impl BatchAdmission {
         code: ErrorCode,
         now: Instant,
     ) {
-        let refusal = RefusedBatch { at: now, is_retriable: code.class() != ErrorClass::GiveUp };
+        let refusal =
+            RefusedBatch { at: now, is_retriable: code.class() != ErrorClass::GiveUp, retried_on: None };
         self.refusals.insert(BatchEnd::new(topic, partition, batch.stamp, batch.end()), refusal);
     }
 
-    /// Applies the module's table.
-    pub fn decide(&mut self, position: Position, leader: &Leader<'_>, now: Instant) -> Verdict {
+    /// Applies the module's table to a batch that arrived on `connection`.
+    pub fn decide(
+        &mut self,
+        position: Position,
+        connection: u64,
+        leader: &Leader<'_>,
+        now: Instant,
+    ) -> Verdict {
         match position {
             Position::Decided(verdict) => verdict,
-            Position::First(batch) => self.resume(batch, leader, now),
             Position::Unknown(batch, client)
                 if client != ClientKind::Legacy
                     && self.is_first_attempt_at_new_leader(batch, leader, now) =>
             {
                 Verdict::Retry
             }
-            Position::Unknown(batch, _) => self.resume(batch, leader, now),
-            Position::Gap(batch) => self.explain_gap(batch, leader, now),
+            Position::First(batch) | Position::Unknown(batch, _) => {
+                self.resume(batch, connection, leader, now)
+            }
+            Position::Gap(batch) => self.explain_gap(batch, connection, leader, now),
         }
     }
 
-    /// Lets a producer whose sequence numbers the log lacks continue, unless the batch would overtake a refused one.
-    fn resume(&mut self, batch: BatchSequence, leader: &Leader<'_>, now: Instant) -> Verdict {
-        let is_awaited = |previous: RefusedBatch| {
-            let wait = if previous.is_retriable { WAIT_AFTER_RETRIABLE } else { WAIT_AFTER_PERMANENT };
-            // A batch that was appended after all must not hold up its producer once that has expired.
-            now < previous.at + wait.min(leader.producer_expiration)
-        };
-        if self.last_refusal(leader, batch.stamp, batch.stamp.base_sequence).is_some_and(is_awaited) {
+    /// Lets a producer whose sequence numbers the log lacks continue, unless the batch would overtake a refused one. After a
+    /// permanent error, a client may split that batch, or take this one for refused too.
+    fn resume(
+        &mut self,
+        batch: BatchSequence,
+        connection: u64,
+        leader: &Leader<'_>,
+        now: Instant,
+    ) -> Verdict {
+        // A batch that was appended after all must not hold up its producer once that has expired.
+        let previous = self.claim_previous_refusal(batch, connection, leader, now);
+        if previous.is_some_and(|previous| now < previous.at + leader.producer_expiration) {
             return Verdict::Retry;
         }
         // A refusal under the topic's name would also hold up the producer in a recreated topic.
@@ -208,10 +217,15 @@ impl BatchAdmission {
 
     /// Reports a gap only if no retry will fill it. librdkafka responds to a sequence error by renumbering all its
     /// unacknowledged batches, including those that are already in a log.
-    fn explain_gap(&self, batch: BatchSequence, leader: &Leader<'_>, now: Instant) -> Verdict {
-        let is_previous_awaited = self
-            .last_refusal(leader, batch.stamp, batch.stamp.base_sequence)
-            .is_some_and(|previous| previous.is_retriable && now < previous.at + WAIT_AFTER_RETRIABLE);
+    fn explain_gap(
+        &mut self,
+        batch: BatchSequence,
+        connection: u64,
+        leader: &Leader<'_>,
+        now: Instant,
+    ) -> Verdict {
+        let previous = self.claim_previous_refusal(batch, connection, leader, now);
+        let is_previous_awaited = previous.is_some_and(|previous| previous.is_retriable);
         if (is_previous_awaited || self.is_first_attempt_at_new_leader(batch, leader, now))
             && !seeded(SeededBug::ReportsGapAfterRefusal)
         {
@@ -219,6 +233,23 @@ impl BatchAdmission {
             return Verdict::Retry;
         }
         Verdict::Reject(ErrorCode::OutOfOrderSequenceNumber)
+    }
+
+    /// The refusal of the previous batch, unless it has already caused a retry on this connection. Clients retry in order, so
+    /// one that repeats only the later batch has given up the earlier one.
+    fn claim_previous_refusal(
+        &mut self,
+        batch: BatchSequence,
+        connection: u64,
+        leader: &Leader<'_>,
+        now: Instant,
+    ) -> Option<RefusedBatch> {
+        let (key, previous) = self.last_refusal(leader, batch.stamp, batch.stamp.base_sequence)?;
+        if previous.retried_on == Some(connection) || now >= previous.at + OUTSTANDING_PERIOD {
+            return None;
+        }
+        self.refusals.insert(key, RefusedBatch { retried_on: Some(connection), ..previous });
+        Some(previous)
     }
 
     /// A new leader cannot see a batch that went to its predecessor. One refusal reveals it, because clients retry in order.
@@ -229,13 +260,19 @@ impl BatchAdmission {
         now: Instant,
     ) -> bool {
         leader.took_over_at.is_some_and(|since| {
-            now < since + NEW_LEADER_PERIOD
-                && self.last_refusal(leader, batch.stamp, batch.end()).is_none_or(|own| own.at < since)
+            now < since + OUTSTANDING_PERIOD
+                && self.last_refusal(leader, batch.stamp, batch.end()).is_none_or(|(_, own)| own.at < since)
         })
     }
 
-    fn last_refusal(&self, leader: &Leader<'_>, stamp: ProducerStamp, end: Sequence) -> Option<RefusedBatch> {
-        let keys = BatchEnd::candidates(leader, stamp, end);
-        keys.iter().filter_map(|key| self.refusals.get(key).copied()).max_by_key(|refusal| refusal.at)
+    fn last_refusal(
+        &self,
+        leader: &Leader<'_>,
+        stamp: ProducerStamp,
+        end: Sequence,
+    ) -> Option<(BatchEnd, RefusedBatch)> {
+        let keys = BatchEnd::candidates(leader, stamp, end).into_iter();
+        let refusals = keys.filter_map(|key| self.refusals.get(&key).copied().map(|refusal| (key, refusal)));
+        refusals.max_by_key(|(_, refusal)| refusal.at)
     }
 }

@@ -144,6 +144,8 @@ pub async fn stream(
     queue: mpsc::Sender<Result<InFlightRequest, Status>>,
 ) {
     let state = &transactions.state;
+    // An abandoned stream can deliver the same batches as its successor.
+    let caller = Caller { connection: Caller::next_connection(), ..caller };
     let bytes = Arc::new(Semaphore::new(STREAM_KIB_MAX as usize));
     let mut logged_out = std::pin::pin!(login::end(&caller));
     loop {

@@ -146,6 +146,7 @@ async fn admit(
         listener: listener_access.listener.clone(),
         host,
         connection: Caller::next_connection(),
+        used_until: 0,
         open_connection: connection.open_connection().cloned(),
         expires: None,
         groups: None,

@@ -152,6 +152,7 @@ async fn read_requests(
     let connection_memory = Arc::new(Semaphore::new(CONNECTION_KIB_MAX));
     let mut idle_timer = pin!(tokio::time::sleep(state.options.connections_idle_max));
     let mut prefix = Vec::<u8>::new();
+    let mut latest_at_last_request = 0;
     loop {
         // Reserve a slot first: a request that was read must start, and one that has started must get its
         // response.
@@ -161,6 +162,11 @@ async fn read_requests(
         let mut head = AsyncReadExt::chain(prefix.as_slice(), &mut *input);
         let length = next_length(state, &mut head, idle_timer.as_mut(), is_idle).await?;
         let Some(length) = length else { return Ok(()) };
+        // Requests that a proxy has held back arrive together, and so do not vouch for each other.
+        if is_idle() {
+            peer.caller.used_until = latest_at_last_request;
+        }
+        latest_at_last_request = Caller::latest_connection();
         let muted = lazy_timeout(state.options.connections_idle_max, peer.mute.wait_until_unmuted());
         muted.await.map_err(|_| RequestError::Muted)?;
         let number = frames::read_key(&mut head, length).await?;

@@ -74,9 +74,10 @@ pub fn draw_configs(random: &mut Random) -> Vec<(&'static str, String)> {
 }
 
 /// About how long it takes to read all that was uploaded. The store never heals, so that most remote reads meet its faults:
-/// reading takes as many requests as writing did, and each some 200 ms with its stalls and retries.
+/// reading takes as many requests as writing did, and each some 200 ms with its stalls and retries. In a run with
+/// few requests, a single stall of up to 20 s exceeds that.
 pub fn read_time() -> Millis {
-    STORE.get().map_or(0, |store| store.counts(RequestKind::Put).requests * 200)
+    STORE.get().map_or(0, |store| 20_000 + store.counts(RequestKind::Put).requests * 200)
 }
 
 pub fn summary() -> Option<String> {

@@ -102,4 +102,11 @@ fn a_delayed_commit_does_not_end_the_next_transaction() {
     assert!(abandoned.call(3, &delayed).is_err(), "the connection is closed");
     producer.end(&cluster, false);
     assert_eq!(committed(&cluster, TOPIC), ["committed"]);
+
+    // A client with a pool of connections keeps using the older one.
+    let mut pooled = Connection::open(cluster.node(node).kafka[0]).expect("it listens");
+    pooled.call(0, &ListTransactionsRequest::default()).expect("the connection is accepted");
+    producer.write(&cluster, 1, "pooled");
+    pooled.call(0, &ListTransactionsRequest::default()).expect("it answers");
+    assert_eq!(pooled.call(3, &producer.end_request(true)).expect("it answers").error_code, 0);
 }

@@ -2,7 +2,7 @@
 //!
 //! | command | meaning |
 //! |---|---|
-//! | `send SEQUENCE [records=1] [epoch=0] [time=0] [transactional] => VERDICT` | the producer's batch reaches the leader |
+//! | `send SEQUENCE [records=1] [epoch=0] [time=0] [connection=1] [transactional] => VERDICT` | the producer's batch reaches the leader |
 //! | `refuse SEQUENCE CODE [records=1] [unresolved]` | a batch fails for another reason, also before its topic exists |
 //! | `client legacy`, `client v2` | the [`ClientKind`], instead of `Pipelining` |
 //! | `marker [epoch=0]` | the producer's transaction ends |
@@ -106,7 +106,7 @@ impl Script {
     fn run(&mut self, words: &[&str]) -> String {
         self.now += Duration::from_micros(1);
         match *words {
-            ["send", ..] => return self.send(batch(words)),
+            ["send", ..] => return self.send(batch(words), option(words, "connection").unwrap_or(1)),
             ["refuse", _, name, ..] => {
                 let code =
                     (1..200).filter_map(ErrorCode::from_number).find(|code| code.name() == name).unwrap();
@@ -147,11 +147,11 @@ impl Script {
         String::new()
     }
 
-    fn send(&mut self, batch: Batch) -> String {
+    fn send(&mut self, batch: Batch, connection: u64) -> String {
         let check = self.log.producers.check_joined(batch.header(), Some(self.log.end));
         let position = Position::of(batch.header(), self.client, check, &self.log);
         let topic = TopicKey::Id(self.leader.topic);
-        match self.admission.decide(position, &self.leader, self.now) {
+        match self.admission.decide(position, connection, &self.leader, self.now) {
             Verdict::Append => {
                 self.log.append(batch);
                 "append".to_owned()

@@ -314,17 +314,15 @@ async fn prepare(
     }
     handle.shared().traffic().topic().producers().record(caller, wall_ms);
     let timeout = if append.timeout.is_zero() { DEFAULT_TIMEOUT } else { append.timeout.min(MAX_TIMEOUT) };
+    let client =
+        |joined_at| AppendOrigin::Client { joined_at, client: append.client, connection: caller.connection };
     let (expected_epoch, origin) = match append.transaction {
-        Some(Membership::Confirmed(end)) => {
-            (Some(end.epoch), AppendOrigin::Client { joined_at: Some(end.offset), client: append.client })
-        }
+        Some(Membership::Confirmed(end)) => (Some(end.epoch), client(Some(end.offset))),
         Some(Membership::Offsets(end)) => (Some(end.epoch), AppendOrigin::Groups { joined_at: end.offset }),
         Some(Membership::NotLeader) => {
             return Err(target::explain(state, handle.partition(), ErrorCode::NotLeaderOrFollower).into());
         }
-        Some(Membership::Unverified) | None => {
-            (append.expected_epoch, AppendOrigin::Client { joined_at: None, client: append.client })
-        }
+        Some(Membership::Unverified) | None => (append.expected_epoch, client(None)),
     };
     // A mirrored topic refuses the batch, and its leader does not load the schedule.
     let is_delivered_here = config.delivery.is_some() && !config.is_read_only_mirror();
@@ -401,7 +399,7 @@ mod tests {
             pending.record_refusal(&state, topic, partition.partition, Some(sequence(base)));
             let next = Position::Gap(sequence(base + 1));
             assert_eq!(
-                state.batch_admission.locked().decide(next, &leader, now),
+                state.batch_admission.locked().decide(next, 0, &leader, now),
                 Verdict::Retry,
                 "{topic:?}"
             );

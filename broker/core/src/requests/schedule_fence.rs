@@ -12,8 +12,8 @@ use super::target;
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
 
-/// Longer than a load takes in a healthy cluster, so that an election causes no error. The connection's later
-/// requests wait too.
+/// Longer than a load takes in a healthy cluster, so that an election causes no error. It counts from the epoch's first
+/// replacement, because the later requests of each connection wait too.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Whether a validated batch replaces or cancels scheduled records.
@@ -41,7 +41,10 @@ pub(super) async fn wait(
         if shared.is_schedule_fenced(epoch) {
             return Ok(epoch);
         }
-        if tokio::time::timeout_at(arrived_at + WAIT_MAX, changed).await.is_err() {
+        if tokio::time::timeout_at(shared.first_schedule_wait(epoch, arrived_at) + WAIT_MAX, changed)
+            .await
+            .is_err()
+        {
             let message = "nothing was written, because the leader has not loaded the schedule yet and cannot \
                            replace or cancel a record: send it again, and see `vltava cluster health`";
             return Err(Refusal::new(ErrorCode::LeaderNotAvailable, message));
@@ -62,12 +65,18 @@ mod tests {
         let (state, handle) = testing::lead_internal(&MemoryStorage::new(), "t").await;
         let (epoch, ..) = handle.shared().check_leader(None).unwrap();
         handle.shared().set_schedule_fenced(LeaderEpoch::new(epoch.get() + 1));
-        let overdue = wait(&state, &handle, None, Instant::now() - WAIT_MAX).await;
-        assert_eq!(overdue.unwrap_err().code, ErrorCode::LeaderNotAvailable);
-
         let mut waiting = Box::pin(wait(&state, &handle, None, Instant::now()));
         assert!((&mut waiting).now_or_never().is_none());
         handle.shared().set_schedule_fenced(epoch);
         assert_eq!(waiting.await.unwrap(), epoch);
+    }
+
+    #[tokio::test]
+    async fn replacements_are_refused_at_once_when_the_load_is_overdue() {
+        let (state, handle) = testing::lead_internal(&MemoryStorage::new(), "t").await;
+        for arrived_at in [Instant::now() - WAIT_MAX, Instant::now()] {
+            let refused = tokio::time::timeout(WAIT_MAX / 2, wait(&state, &handle, None, arrived_at)).await;
+            assert_eq!(refused.unwrap().unwrap_err().code, ErrorCode::LeaderNotAvailable);
+        }
     }
 }

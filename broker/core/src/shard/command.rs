@@ -36,6 +36,8 @@ pub enum AppendOrigin {
         /// producer's transaction. Required for the first batch of a transaction.
         joined_at: Option<Offset>,
         client: ClientKind,
+        /// As in `Caller`.
+        connection: u64,
     },
     /// The group coordinator: the batch has offsets that are part of a producer's transaction.
     Groups {
@@ -52,7 +54,8 @@ pub enum AppendOrigin {
 
 impl AppendOrigin {
     /// A batch outside a transaction, from this broker or a current client.
-    pub const PLAIN: Self = Self::Client { joined_at: None, client: ClientKind::TransactionsV2 };
+    pub const PLAIN: Self =
+        Self::Client { joined_at: None, client: ClientKind::TransactionsV2, connection: 0 };
 }
 
 /// How a transaction ends.

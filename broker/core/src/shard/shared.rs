@@ -7,12 +7,13 @@
 mod published_offsets;
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 
 use arc_swap::ArcSwap;
 use tokio::sync::Notify;
 use vltava_commitlog::log::{LogReader, NewerFormat, ReadError};
+use vltava_model::locking::MutexExt;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset, TopicPartition};
 
@@ -108,6 +109,7 @@ pub struct PartitionShared {
     replacements_from: AtomicU64,
     /// The leader epoch in which the schedule's state was last loaded here; `u64::MAX` if there is none.
     schedule_epoch: AtomicU64,
+    first_schedule_wait: Mutex<Option<(LeaderEpoch, tokio::time::Instant)>>,
     tier: TierState,
     moved: Arc<Notify>,
     on_damage: DamageHook,
@@ -131,6 +133,7 @@ impl PartitionShared {
             scheduled_from: AtomicU64::new(0),
             replacements_from: AtomicU64::new(0),
             schedule_epoch: AtomicU64::new(u64::MAX),
+            first_schedule_wait: Mutex::default(),
             tier: TierState::default(),
             moved: Arc::default(),
             on_damage,
@@ -300,6 +303,13 @@ impl PartitionShared {
     /// With `deliver.to`: whether no leader before this epoch can begin to deliver a record any more.
     pub fn is_schedule_fenced(&self, epoch: LeaderEpoch) -> bool {
         self.schedule_epoch.load(Ordering::Acquire) == u64::from(epoch.get())
+    }
+
+    /// When a replacement first waited for [`Self::is_schedule_fenced`] in this epoch; `now` if none has.
+    pub fn first_schedule_wait(&self, epoch: LeaderEpoch, now: tokio::time::Instant) -> tokio::time::Instant {
+        let mut first = self.first_schedule_wait.locked();
+        first.take_if(|(of, _)| *of != epoch);
+        first.get_or_insert((epoch, now)).1
     }
 
     /// Called by the task that delivers the partition's records, once it has loaded their state in this epoch.

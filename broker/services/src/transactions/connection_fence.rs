@@ -2,11 +2,12 @@
 //!
 //! In version 1 of the protocol, a request does not name its transaction. But a client that gives up on a response
 //! also gives up the connection, so a request on an older one than the producer's latest may belong to an earlier
-//! transaction.
+//! transaction. A client with a pool of connections is told apart by its use of the older one in the meantime.
 
 use std::sync::Mutex;
 
 use vltava_broker_core::recent_map::RecentMap;
+use vltava_broker_core::requests::Caller;
 use vltava_coordinator::transactions::Producer;
 use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, ProducerEpoch, ProducerId};
@@ -31,6 +32,19 @@ struct ProducerKey {
     epoch: ProducerEpoch,
 }
 
+/// The connection of a request, as in [`Caller`].
+#[derive(Clone, Copy)]
+pub struct RequestConnection {
+    number: u64,
+    used_until: u64,
+}
+
+impl RequestConnection {
+    pub fn of(caller: &Caller) -> Self {
+        Self { number: caller.connection, used_until: caller.used_until }
+    }
+}
+
 impl ConnectionFence {
     /// Notes a request of the producer. Connections are numbered in the order in which this process accepted them.
     pub fn record(&self, producer: Producer, connection: u64) {
@@ -41,9 +55,10 @@ impl ConnectionFence {
     /// turn, so that no later request can overtake this one after the check.
     ///
     /// # Errors
-    /// [`STALE_CONNECTION`] if the producer has used a newer connection.
-    pub fn check(&self, producer: Producer, connection: u64) -> Result<(), ErrorCode> {
-        if connection < self.latest(producer, connection) { Err(STALE_CONNECTION) } else { Ok(()) }
+    /// [`STALE_CONNECTION`] if the producer has used a newer connection, and this one has been silent since that was opened.
+    pub fn check(&self, producer: Producer, connection: RequestConnection) -> Result<(), ErrorCode> {
+        let RequestConnection { number, used_until } = connection;
+        if number.max(used_until) < self.latest(producer, number) { Err(STALE_CONNECTION) } else { Ok(()) }
     }
 
     fn latest(&self, Producer { id, epoch }: Producer, connection: u64) -> u64 {
@@ -67,15 +82,31 @@ mod tests {
         Producer { id: ProducerId::new(id), epoch: ProducerEpoch::new(epoch) }
     }
 
+    fn silent(number: u64) -> RequestConnection {
+        RequestConnection { number, used_until: 0 }
+    }
+
+    #[test]
+    fn a_connection_that_was_used_beside_a_newer_one_is_pooled() {
+        let fence = ConnectionFence::default();
+        fence.record(producer(7, 0), 5);
+        let check = |used_until| fence.check(producer(7, 0), RequestConnection { number: 3, used_until });
+        assert_eq!([4, 5].map(check), [Err(STALE_CONNECTION), Ok(())]);
+    }
+
     #[test]
     fn only_a_producers_older_connections_are_stale() {
         let fence = ConnectionFence::default();
         fence.record(producer(7, 0), 5);
         fence.record(producer(7, 0), 3);
-        assert_eq!(fence.check(producer(7, 0), 4), Err(STALE_CONNECTION));
-        assert_eq!([5, 6, 5].map(|it| fence.check(producer(7, 0), it).is_ok()), [true, true, false]);
-        assert_eq!(fence.check(producer(7, 0), 0), Ok(()), "a gRPC call");
-        assert_eq!(fence.check(producer(7, 1), 1), Ok(()), "its successor may have connected earlier");
-        assert_eq!(fence.check(producer(8, 0), 1), Ok(()));
+        assert_eq!(fence.check(producer(7, 0), silent(4)), Err(STALE_CONNECTION));
+        assert_eq!([5, 6, 5].map(|it| fence.check(producer(7, 0), silent(it)).is_ok()), [true, true, false]);
+        assert_eq!(fence.check(producer(7, 0), silent(0)), Ok(()), "a gRPC call");
+        assert_eq!(
+            fence.check(producer(7, 1), silent(1)),
+            Ok(()),
+            "its successor may have connected earlier"
+        );
+        assert_eq!(fence.check(producer(8, 0), silent(1)), Ok(()));
     }
 }

@@ -18,7 +18,9 @@ use vltava_coordinator::transactions::{Producer, Version};
 use vltava_coordinator::{Commit, GroupId, OffsetKey, TransactionalId, VerificationGuard};
 use vltava_model::{ErrorClass, ErrorCode, Refusal};
 
-use super::connection_fence::{ConnectionFence, STALE_CONNECTION, STALE_CONNECTION_MESSAGE};
+use super::connection_fence::{
+    ConnectionFence, RequestConnection, STALE_CONNECTION, STALE_CONNECTION_MESSAGE,
+};
 use super::requests::{self, TransactionJoin};
 use super::{TransactionCoordinators, holds};
 use crate::groups::job::{Job, MarkerRequest};
@@ -72,7 +74,7 @@ pub async fn commit(
         group,
         commit_job(
             coordinators.offsets_fence.clone(),
-            caller.connection,
+            RequestConnection::of(caller),
             group,
             transaction,
             None,
@@ -93,7 +95,7 @@ pub async fn commit(
         group,
         commit_job(
             coordinators.offsets_fence.clone(),
-            caller.connection,
+            RequestConnection::of(caller),
             group,
             transaction,
             Some(guard),
@@ -112,7 +114,7 @@ type CommitJob = groups::JobWithReceiver<Result<CommitAttempt, ErrorCode>>;
 
 fn commit_job(
     fence: Arc<ConnectionFence>,
-    connection: u64,
+    connection: RequestConnection,
     group: &GroupId,
     transaction: &Transaction,
     verified: Option<VerificationGuard>,

@@ -23,7 +23,7 @@ use vltava_model::{ErrorCode, NodeId, PartitionIndex, Refusal};
 use vltava_proto::v1::{JoinTransactionRequest, NamedPartition};
 use vltava_transport::client_log;
 
-use super::connection_fence::{STALE_CONNECTION, STALE_CONNECTION_MESSAGE};
+use super::connection_fence::{RequestConnection, STALE_CONNECTION, STALE_CONNECTION_MESSAGE};
 use super::holds::HoldView;
 use super::job::{Announcement, Job};
 use super::{TOPIC, TransactionCoordinators, check_topic};
@@ -146,7 +146,7 @@ pub async fn ask(
     let is_init = matches!(request, Request::Init(_));
     let job_id = id.clone();
     let fence = coordinators.end_fence.clone();
-    let connection = caller.connection;
+    let connection = RequestConnection::of(caller);
     let job = Job::deferred(move |turn, reply| {
         let token = turn.waiting.add(reply);
         if let Request::End(End { producer, version: Version::V1, .. }) = request

@@ -30,8 +30,11 @@ pub struct Caller {
     pub listener: Arc<str>,
     /// `0.0.0.0` if there is no address.
     pub host: IpAddr,
-    /// From [`Self::next_connection`]. 0 for gRPC calls, which do not depend on earlier ones.
+    /// From [`Self::next_connection`]. 0 for gRPC calls other than produce streams, which do not depend on earlier ones.
     pub connection: u64,
+    /// What [`Self::latest_connection`] was when the connection last had a request that was answered before the next one
+    /// arrived. The client had not abandoned it for any connection up to that one.
+    pub used_until: u64,
     /// Where operators see who uses the connection, and how much. `None` if the listener keeps no list.
     pub open_connection: Option<Arc<OpenConnection>>,
     /// When the token or the session ends with which the caller has logged in. Longer streams have to end
@@ -43,6 +46,8 @@ pub struct Caller {
     pub access: Arc<Access>,
 }
 
+static LATEST_CONNECTION: AtomicU64 = AtomicU64::new(0);
+
 /// This node. A static value, because its own work should not allocate one each time.
 static NODE: LazyLock<Caller> = LazyLock::new(|| Caller {
     // No login creates a principal of this type.
@@ -51,6 +56,7 @@ static NODE: LazyLock<Caller> = LazyLock::new(|| Caller {
     listener: "".into(),
     host: UNKNOWN_HOST,
     connection: 0,
+    used_until: 0,
     open_connection: None,
     expires: None,
     groups: None,
@@ -81,8 +87,11 @@ impl Caller {
 
     /// A number for a new connection, unique in this process.
     pub fn next_connection() -> u64 {
-        static LAST: AtomicU64 = AtomicU64::new(0);
-        LAST.fetch_add(1, Ordering::Relaxed) + 1
+        LATEST_CONNECTION.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    pub fn latest_connection() -> u64 {
+        LATEST_CONNECTION.load(Ordering::Relaxed)
     }
 }
 

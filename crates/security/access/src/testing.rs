@@ -82,6 +82,7 @@ pub fn caller(access: &Arc<Access>, user: &str) -> Caller {
         listener: "KAFKA".into(),
         host: [10, 0, 0, 1].into(),
         connection: Caller::next_connection(),
+        used_until: 0,
         open_connection: None,
         expires: None,
         groups: None,

@@ -60,7 +60,6 @@ pub async fn run(run: Run, source: Arc<ModelSource>) -> String {
         topics: vec!["mirrored-.*".to_owned()],
         groups: vec![GROUP.to_owned()],
         configs: vec![KeptConfig { name: "min.insync.replicas".to_owned(), value: "2".to_owned() }],
-        replication_factor: 3,
         // A low rate makes responses small, and so cuts them within batches and transactions.
         rate_bytes_per_second: run.random("mirror rate").random_bool(0.5).then_some(12_000),
         ..MirrorRecord::default()
@@ -151,16 +150,8 @@ impl MirrorWorkload {
     }
 
     async fn create_mirror(&self) -> Result<(), ClientError> {
-        let put = |settings| {
-            self.admin.put_mirror(PutMirrorRequest { settings: Some(settings), ..Default::default() })
-        };
-        match put(self.settings.clone()).await {
-            // One of three brokers has left for good.
-            Err(error) if error.code() == ErrorCode::InvalidReplicationFactor => {
-                put(MirrorRecord { replication_factor: 2, ..self.settings.clone() }).await.map(drop)
-            }
-            result => result.map(drop),
-        }
+        let request = PutMirrorRequest { settings: Some(self.settings.clone()), ..Default::default() };
+        self.admin.put_mirror(request).await.map(drop)
     }
 
     /// Creates the mirror if it does not exist.

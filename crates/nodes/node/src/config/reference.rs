@@ -149,7 +149,7 @@ fn describe(page: &mut String, property: &Property) {
 fn cluster_dependent_default(name: &str) -> Option<&'static str> {
     match name {
         "self.healing.mode" => Some("`\"on\"` in a new cluster"),
-        "default.replication.factor" => Some("`2` with two brokers, and `3` with more"),
+        "default.replication.factor" => Some("`3` with at least three brokers, `2` with two"),
         _ => None,
     }
 }

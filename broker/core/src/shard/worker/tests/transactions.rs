@@ -22,7 +22,11 @@ pub(super) fn part(epoch: u16, sequence: u32, joined_at: Option<u64>) -> (Batch,
     builder.append(1_000, None, Some(b"v"), &[]).unwrap();
     (
         builder.build_batch(),
-        AppendOrigin::Client { joined_at: joined_at.map(Offset::new), client: ClientKind::Pipelining },
+        AppendOrigin::Client {
+            joined_at: joined_at.map(Offset::new),
+            client: ClientKind::Pipelining,
+            connection: 0,
+        },
     )
 }
 
