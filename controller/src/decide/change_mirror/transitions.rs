@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use vltava_metadata::{Mirror, MirroredTopic, MissedRange, TopicImage, record};
+use vltava_metadata::{Mirror, MirroredTopic, MissedRange, PartitionImage, TopicImage, record};
 use vltava_model::{ErrorCode, LeaderEpoch, Level, MirrorState, TopicId};
 use vltava_proto::v1::{
     LateWritesReport, MetadataRecord, MirrorTransition, MirroredTopicRecord, MissedOffsetsReport,
@@ -47,12 +47,37 @@ pub(super) fn apply(
             let target = if transition.cuts.is_empty() { &mut epochs } else { &mut records };
             target.extend(match after.state {
                 MirrorState::Promoted => takeover::leader_epochs(view, topic),
+                _ if relies_on_ends(before, &after) && view.image.level() >= Level::LEADER_HANDOVER => {
+                    epochs_without_handover(topic)
+                }
                 _ => new_leader_epochs(topic, LeaderEpoch::ZERO),
             });
         }
     }
     records.extend(epochs);
     Ok(records)
+}
+
+/// Whether a cutover is about to record a copy's ends, or a former primary becomes a copy because its ends match.
+fn relies_on_ends(before: Option<&MirroredTopic>, after: &MirroredTopic) -> bool {
+    !after.is_demoted
+        && (after.state == MirrorState::Stopped || before.is_some_and(|before| before.is_demoted))
+}
+
+/// New leader epochs that give up the longer logs of absent replicas, as an unclean election does. A handover to one of them
+/// would move the end.
+fn epochs_without_handover(topic: &TopicImage) -> Vec<MetadataRecord> {
+    let raised = topic.partitions().map(|(index, before)| {
+        let leader_epoch = before.leader_epoch.next();
+        let after = PartitionImage {
+            leader_epoch,
+            partition_epoch: before.partition_epoch.next(),
+            unclean_epoch: Some(leader_epoch),
+            ..PartitionImage::clone(before)
+        };
+        record::partition(topic.topic_partition(index), &after)
+    });
+    raised.collect()
 }
 
 fn find_topic<'a>(view: &View<'a>, id: &[u8]) -> Result<&'a TopicImage, Refusal> {

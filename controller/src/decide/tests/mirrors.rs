@@ -219,6 +219,22 @@ fn a_primary_is_attached_only_on_request_and_can_be_detached() {
 }
 
 #[test]
+fn a_cutover_rules_out_a_handover_to_an_older_log() {
+    let (mut cluster, copy) = following();
+    let own = cluster.topic("own", &[&[1]], &[]);
+    for (topic, state, attach, is_ruled_out) in [
+        (copy, Paused, false, false),
+        (copy, Stopped, false, true),
+        (own, Stopped, true, false),
+        (own, Following, false, true),
+    ] {
+        change(&mut cluster, only(MirrorTransition { attach, ..transition(topic, state) })).unwrap();
+        let partition = cluster.partition(topic, 0);
+        assert_eq!(partition.unclean_epoch, is_ruled_out.then_some(partition.leader_epoch), "{state:?}");
+    }
+}
+
+#[test]
 fn a_late_attachment_does_not_stop_a_topic_that_follows() {
     let (mut cluster, topic) = following();
     let late = MirrorTransition { attach: true, ..transition(topic, Stopped) };

@@ -72,7 +72,7 @@ pub struct PartitionImage {
     pub repair: Option<v1::RepairKind>,
     /// Whether an administrator chose fewer racks than were available.
     pub has_pinned_racks: bool,
-    /// The leader epoch of the latest unclean election since feature level 6.
+    /// The leader epoch of the latest unclean election since feature level 6, or of the latest cutover since level 7.
     pub unclean_epoch: Option<LeaderEpoch>,
     /// Empty while there is a leader.
     pub missing_directories: Vec<MissingDirectory>,
