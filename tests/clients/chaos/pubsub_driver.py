@@ -5,6 +5,7 @@ import sys
 import threading
 import time
 import uuid
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
 import grpc
@@ -16,6 +17,8 @@ KEEPALIVE = [("grpc.keepalive_time_ms", 5000), ("grpc.http2.ping_timeout_ms", 30
 TEMPORARY = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "INTERNAL")
 PUBLISH_SECONDS = 10
 BACKOFF_SECONDS = 0.2
+# The records of one call, if the sends overlap.
+RECORDS_PER_SEND = 2
 
 Requests = queue.Queue[pb.SubscribeRequest | None]
 
@@ -31,7 +34,12 @@ class PubSubSession(Session):
     def setup(self) -> None:
         super().setup()
         self.channels: list[grpc.Channel] = []
-        self.token = b""
+        # Each concurrent call needs a chain of tokens to itself.
+        self.tokens: list[bytes] = []
+        self.is_overlapping = False
+        self.unsent: dict[str, bytes] = {}
+        self.senders = ThreadPoolExecutor()
+        self.calls: list[Future[None]] = []
         self.received: queue.Queue[Delivery | grpc.RpcError] = queue.Queue()
         self.unacknowledged: list[Delivery] = []
         self.requests = Requests()
@@ -40,10 +48,12 @@ class PubSubSession(Session):
     def finish(self) -> None:
         self.is_closed = True
         self.requests.put(None)
+        self.senders.shutdown(wait=False)
         super().finish()
 
     def do_open(self, topic: str, *properties: str) -> None:
         config = parse_properties(properties)
+        self.topic = topic
         self.name = config["client.id"]
         authority = grpc.ssl_channel_credentials(Path(config["ssl.ca.location"]).read_bytes())
         servers = config["bootstrap.servers"].split(",")
@@ -53,7 +63,10 @@ class PubSubSession(Session):
             join.read_committed = config.get("isolation.level") == "read_committed"
             threading.Thread(target=self.subscribe, args=[join]).start()
         else:
-            self.token = self.publish(pb.PublishRequest(topic=topic)).next_token
+            self.tokens.append(self.first_token())
+
+    def first_token(self) -> bytes:
+        return self.publish(pb.PublishRequest(topic=self.topic)).next_token
 
     def back_off(self, error: grpc.RpcError) -> None:
         """Turns to the next broker, as a load balancer would."""
@@ -89,17 +102,41 @@ class PubSubSession(Session):
         finally:
             requests.put(None)
 
-    def do_send_keyed(self, number: str, topic: str, value: str) -> None:
-        record = pb.Record(key=decode(value), value=decode(value))
-        response = self.publish(pb.PublishRequest(topic=topic, records=[record], token=self.token))
-        self.token = response.next_token
-        if response.failures:
-            self.emit("undelivered", number, response.failures[0].error, response.failures[0].message)
-        else:
-            self.emit("delivered", number, response.results[0].offset)
+    def do_overlap_sends(self) -> None:
+        self.is_overlapping = True
+
+    def do_send_keyed(self, number: str, _topic: str, value: str) -> None:
+        self.unsent[number] = decode(value)
+        if not self.is_overlapping:
+            self.do_flush()
+        elif len(self.unsent) == RECORDS_PER_SEND:
+            self.start_send()
+
+    def start_send(self) -> None:
+        self.calls.append(self.senders.submit(self.send, self.unsent))
+        self.unsent = {}
+
+    def send(self, values: dict[str, bytes]) -> None:
+        try:
+            token = self.tokens.pop()
+        except IndexError:
+            token = self.first_token()
+        records = [pb.Record(key=value, value=value) for value in values.values()]
+        response = self.publish(pb.PublishRequest(topic=self.topic, records=records, token=token))
+        self.tokens.append(response.next_token)
+        failures = {index: failure for failure in response.failures for index in failure.record_indexes}
+        for index, number in enumerate(values):
+            if index in failures:
+                self.emit("undelivered", number, failures[index].error, failures[index].message)
+            else:
+                self.emit("delivered", number, response.results[index].offset)
 
     def do_flush(self) -> None:
-        """Each send has waited for its response."""
+        if self.unsent:
+            self.start_send()
+        self.is_overlapping = False
+        while self.calls:
+            self.calls.pop().result()
 
     def do_poll(self) -> None:
         if self.received.empty():

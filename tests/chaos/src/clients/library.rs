@@ -57,7 +57,7 @@ impl Library {
 
     /// Whether the application's calls decide which records share a request. Other libraries batch by themselves.
     pub fn has_application_batching(self) -> bool {
-        self == Self::Kafkajs
+        matches!(self, Self::Kafkajs | Self::Pubsub)
     }
 
     /// With Kafka too, records that the old librdkafka aborts while its coordinator moves can be committed.

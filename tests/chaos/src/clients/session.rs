@@ -11,7 +11,7 @@
 //! | `strict` | makes `poll` fail for every error that the library returns | |
 //! | `send NUMBER TOPIC PARTITION VALUE` | sends a record without waiting | later `delivered NUMBER OFFSET` or `undelivered NUMBER REASON` |
 //! | `send-keyed NUMBER TOPIC VALUE` | also uses the value as the key, from which the library chooses the partition | the same |
-//! | `overlap-sends` | until `flush`, makes KafkaJS send several records in one call, and not wait for a call before the next | `unreliable NUMBER` for each, if it retried after a leader change |
+//! | `overlap-sends` | until `flush`, makes a library that does not batch send several records in one call, and not wait for a call before the next | `unreliable NUMBER` for each, if KafkaJS retried after a leader change |
 //! | `flush` | waits for all deliveries | |
 //! | `init`, `begin`, `send-offsets PARTITION=OFFSET...`, `commit`, `abort` | the calls of transactions | |
 //! | `poll` | polls briefly, and fails only if the consumer can't continue | `record PARTITION OFFSET VALUE`; `rebalanced PARTITION` when one is assigned or revoked |

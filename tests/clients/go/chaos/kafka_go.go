@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/segmentio/kafka-go"
@@ -19,17 +20,23 @@ type kafkaGoClient struct {
 	topic  string
 	writer *kafka.Writer
 	reader *kafka.Reader
+	// The records whose outcome is not yet known.
+	pending sync.WaitGroup
 }
 
 func (k *kafkaGoClient) execute(ctx context.Context, command string, args []string) error {
 	switch command {
 	case "open":
 		k.open(args[0], parsePairs(args[1:]))
-	case "strict", "flush":
-		// Sends are synchronous.
+	case "strict":
+		// The reader returns all its errors.
 	case "send-keyed":
 		value := decode(args[2])
-		k.emitDelivery(args[0], -1, k.writer.WriteMessages(ctx, kafka.Message{Topic: args[1], Key: value, Value: value}))
+		k.pending.Go(func() {
+			k.emitDelivery(args[0], -1, k.writer.WriteMessages(ctx, kafka.Message{Topic: args[1], Key: value, Value: value}))
+		})
+	case "flush":
+		k.pending.Wait()
 	case "poll":
 		return k.poll(ctx)
 	case "commit-offsets":

@@ -15,8 +15,10 @@ import (
 type saramaClient struct {
 	*events
 	topic    string
-	producer sarama.SyncProducer
-	group    sarama.ConsumerGroup
+	producer sarama.AsyncProducer
+	// The records whose outcome is not yet known.
+	pending sync.WaitGroup
+	group   sarama.ConsumerGroup
 	// It has no buffer, so that no record of a former session is returned after a rebalance.
 	records chan *sarama.ConsumerMessage
 	// The errors with which sessions have ended.
@@ -36,12 +38,14 @@ func (s *saramaClient) execute(_ context.Context, command string, args []string)
 	switch command {
 	case "open":
 		return s.open(args[0], parsePairs(args[1:]))
-	case "strict", "flush", "init":
-		// Sends are synchronous, and creating the producer has initialized its transactions.
+	case "strict", "init":
+		// Creating the producer has initialized its transactions.
 	case "send-keyed":
 		value := sarama.ByteEncoder(decode(args[2]))
-		_, offset, err := s.producer.SendMessage(&sarama.ProducerMessage{Topic: args[1], Key: value, Value: value})
-		s.emitDelivery(args[0], offset, err)
+		s.pending.Add(1)
+		s.producer.Input() <- &sarama.ProducerMessage{Topic: args[1], Key: value, Value: value, Metadata: args[0]}
+	case "flush":
+		s.pending.Wait()
 	case "begin":
 		return s.producer.BeginTxn()
 	case "commit":
@@ -59,14 +63,12 @@ func (s *saramaClient) execute(_ context.Context, command string, args []string)
 }
 
 func (s *saramaClient) close() {
-	var err error
 	if s.producer != nil {
-		err = s.producer.Close()
+		s.producer.AsyncClose()
 	} else if s.group != nil {
-		err = s.group.Close()
-	}
-	if err != nil {
-		log.Print("close: ", err)
+		if err := s.group.Close(); err != nil {
+			log.Print("close: ", err)
+		}
 	}
 }
 
@@ -86,7 +88,9 @@ func (s *saramaClient) open(topic string, properties map[string]string) (err err
 		config.Producer.Retry.Backoff = retryBackoff
 		config.Producer.Transaction.ID = properties["transactional.id"]
 		config.Producer.Transaction.Retry.Max = retriesMax
-		s.producer, err = sarama.NewSyncProducer(servers, config)
+		if s.producer, err = sarama.NewAsyncProducer(servers, config); err == nil {
+			s.reportDeliveries()
+		}
 		return err
 	}
 	config.Metadata.RefreshFrequency = milliseconds(properties["metadata.max.age.ms"])
@@ -101,6 +105,23 @@ func (s *saramaClient) open(topic string, properties map[string]string) (err err
 	s.failures = make(chan error, 1)
 	go s.consume()
 	return nil
+}
+
+func (s *saramaClient) reportDeliveries() {
+	report := func(record *sarama.ProducerMessage, err error) {
+		s.emitDelivery(record.Metadata.(string), record.Offset, err)
+		s.pending.Done()
+	}
+	go func() {
+		for record := range s.producer.Successes() {
+			report(record, nil)
+		}
+	}()
+	go func() {
+		for failure := range s.producer.Errors() {
+			report(failure.Msg, failure.Err)
+		}
+	}()
 }
 
 // consume is the loop of Sarama's documentation, in which each rebalance ends a call.
