@@ -69,7 +69,8 @@ pub struct RestoreArgs {
     #[arg(long, requires = "until")]
     keep_positions: bool,
 
-    /// Replication factor of all restored topics [default: each topic's original value]
+    /// Replication factor of all restored topics [default: each topic's original value, or this cluster's
+    /// default if the topic was still gaining replicas]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     replication_factor: Option<u32>,
 
