@@ -46,20 +46,19 @@ fn appends(harness: &mut Harness) -> bool {
 
 #[test]
 fn only_a_log_that_extends_the_leaders_takes_over() {
-    let logs: [(&[(u32, u64)], u64, bool); 7] = [
-        (&[(3, 0)], 11, true),
-        (&[(3, 0), (4, 10)], 20, true),
-        (&[(3, 0), (4, 15)], 20, true),
-        (&[(4, 10)], 20, true),
-        (&[(3, 0)], 10, false),
-        (&[(3, 0), (4, 9)], 20, false),
-        (&[(2, 0)], 20, false),
-    ];
-    for (known, log_end, extends) in logs {
+    let takes_over = |known: &[(u32, u64)], log_end| {
         let (reply, effects) = offer(&mut lone_leader(2, |_| ()), known, log_end);
-        assert_eq!(is_handing_over(reply), extends, "{known:?} to {log_end}");
-        assert_eq!(proposed(&effects).is_some_and(|(_, isr)| isr == [2]), extends, "{known:?} to {log_end}");
-    }
+        let is_proposed = proposed(&effects).is_some_and(|(_, isr)| isr == [2]);
+        assert_eq!(is_handing_over(reply), is_proposed, "{known:?} to {log_end}");
+        is_proposed
+    };
+    assert!(takes_over(&[(3, 0)], 11));
+    assert!(takes_over(&[(3, 0), (4, 10)], 20));
+    assert!(takes_over(&[(3, 0), (4, 15)], 20));
+    assert!(takes_over(&[(4, 10)], 20));
+    assert!(!takes_over(&[(3, 0)], 10));
+    assert!(!takes_over(&[(3, 0), (4, 9)], 20));
+    assert!(!takes_over(&[(2, 0)], 20));
 }
 
 #[test]
