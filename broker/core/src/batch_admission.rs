@@ -6,7 +6,7 @@
 //! | position | evidence of an earlier outstanding batch | verdict |
 //! |---|---|---|
 //! | `Decided` | not needed | as the log says: append, duplicate, or a permanent error |
-//! | `First`, `Unknown` | the first attempt on this connection since the previous batch was refused here | retry |
+//! | `First`, `Unknown` | the first attempt since the previous batch was refused here, or the first on a connection that was open then | retry |
 //! | `Gap` | the same, if that error was retriable | retry |
 //! | `Unknown` | the first attempt at a new leader, unless the client is [`ClientKind::Legacy`] | retry |
 //! | `Gap` | the first attempt at a new leader | retry |
@@ -151,23 +151,33 @@ impl BatchEnd {
 struct RefusedBatch {
     at: Instant,
     is_retriable: bool,
-    /// The connection on which the next batch has since been told to retry. An abandoned connection can deliver the same
-    /// batches as its successor, so an attempt on another one says nothing about the client.
+    /// The newest connection of any client at that time.
+    latest_connection: u64,
+    /// The connection on which the next batch has since been told to retry.
     retried_on: Option<u64>,
 }
 
+impl RefusedBatch {
+    /// Whether the next batch on `connection` is the client's response to being told to retry. An abandoned connection can
+    /// deliver the same batches as its successor, so another one that was already open says nothing about the client.
+    fn is_answered_on(&self, connection: u64) -> bool {
+        self.retried_on.is_some_and(|earlier| connection == earlier || connection > self.latest_connection)
+    }
+}
+
 impl BatchAdmission {
-    /// Records a batch that was not appended.
+    /// Records a batch that was not appended. Connections are numbered in the order of their opening.
     pub fn record_refusal(
         &mut self,
         topic: TopicKey,
         partition: PartitionIndex,
         batch: BatchSequence,
         code: ErrorCode,
+        latest_connection: u64,
         now: Instant,
     ) {
-        let refusal =
-            RefusedBatch { at: now, is_retriable: code.class() != ErrorClass::GiveUp, retried_on: None };
+        let is_retriable = code.class() != ErrorClass::GiveUp;
+        let refusal = RefusedBatch { at: now, is_retriable, latest_connection, retried_on: None };
         self.refusals.insert(BatchEnd::new(topic, partition, batch.stamp, batch.end()), refusal);
     }
 
@@ -235,7 +245,7 @@ impl BatchAdmission {
         Verdict::Reject(ErrorCode::OutOfOrderSequenceNumber)
     }
 
-    /// The refusal of the previous batch, unless it has already caused a retry on this connection. Clients retry in order, so
+    /// The refusal of the previous batch, unless this is already the retry that it caused. Clients retry in order, so
     /// one that repeats only the later batch has given up the earlier one.
     fn claim_previous_refusal(
         &mut self,
@@ -245,7 +255,7 @@ impl BatchAdmission {
         now: Instant,
     ) -> Option<RefusedBatch> {
         let (key, previous) = self.last_refusal(leader, batch.stamp, batch.stamp.base_sequence)?;
-        if previous.retried_on == Some(connection) || now >= previous.at + OUTSTANDING_PERIOD {
+        if previous.is_answered_on(connection) || now >= previous.at + OUTSTANDING_PERIOD {
             return None;
         }
         self.refusals.insert(key, RefusedBatch { retried_on: Some(connection), ..previous });

@@ -15,7 +15,7 @@ use consumed_offsets::ConsumedOffsets;
 use schema_cache::SchemaCache;
 use tokio::sync::watch;
 use verified_partitions::VerifiedPartitions;
-use vltava_access::Access;
+use vltava_access::{Access, Caller};
 use vltava_metadata::Image;
 use vltava_model::batch::BatchHeader;
 use vltava_model::configs::BrokerLimits;
@@ -23,8 +23,8 @@ use vltava_model::configs::TopicConfig;
 use vltava_model::locking::MutexExt;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{
-    BrokerEpoch, ClusterId, DirectoryId, ErrorCode, IncarnationId, MetadataOffset, NodeId, Refusal, TopicId,
-    TopicPartition,
+    BrokerEpoch, ClusterId, DirectoryId, ErrorCode, IncarnationId, MetadataOffset, NodeId, PartitionIndex,
+    Refusal, TopicId, TopicPartition,
 };
 use vltava_transport::{ConnectionLimits, OpenConnections, WindowBudget};
 
@@ -191,10 +191,21 @@ impl BrokerState {
     /// Keeps a producer's later batches from overtaking one that its shard did not append.
     pub fn record_refused_batch(&self, partition: TopicPartition, batch: &BatchHeader, code: ErrorCode) {
         if let Some(batch) = BatchSequence::of(batch) {
-            let topic = TopicKey::Id(partition.topic);
-            let now = std::time::Instant::now();
-            self.batch_admission.locked().record_refusal(topic, partition.partition, batch, code, now);
+            self.record_refusal(TopicKey::Id(partition.topic), partition.partition, batch, code);
         }
+    }
+
+    /// The same for a batch whose topic may not exist.
+    pub fn record_refusal(
+        &self,
+        topic: TopicKey,
+        partition: PartitionIndex,
+        batch: BatchSequence,
+        code: ErrorCode,
+    ) {
+        let latest_connection = Caller::latest_connection();
+        let now = std::time::Instant::now();
+        self.batch_admission.locked().record_refusal(topic, partition, batch, code, latest_connection, now);
     }
 
     pub fn limits(&self) -> BrokerLimits {

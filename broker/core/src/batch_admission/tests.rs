@@ -22,6 +22,8 @@ use super::*;
 const TOPIC: &str = "orders";
 const PARTITION: PartitionIndex = PartitionIndex::new(0);
 const PRODUCER: ProducerId = ProducerId::new(7);
+/// A connection with a higher number was opened after the last refusal.
+const OPEN_CONNECTIONS: u64 = 2;
 
 struct ScriptedLog {
     producers: Producers,
@@ -170,7 +172,7 @@ impl Script {
 
     fn refuse(&mut self, topic: TopicKey, batch: &Batch, code: ErrorCode) {
         let sequence = BatchSequence::of(batch.header()).unwrap();
-        self.admission.record_refusal(topic, PARTITION, sequence, code, self.now);
+        self.admission.record_refusal(topic, PARTITION, sequence, code, OPEN_CONNECTIONS, self.now);
     }
 }
 
@@ -214,7 +216,7 @@ fn only_the_oldest_refusals_are_forgotten() {
     let last = 2 * GENERATION_ENTRIES as u32;
     for partition in (0..=last).map(PartitionIndex::new) {
         let topic = TopicKey::Id(script.leader.topic);
-        script.admission.record_refusal(topic, partition, refused, RETRY_CODE, script.now);
+        script.admission.record_refusal(topic, partition, refused, RETRY_CODE, OPEN_CONNECTIONS, script.now);
     }
     for (partition, expected) in [(last / 2, "retry"), (0, "append")] {
         script.leader.partition = PartitionIndex::new(partition);

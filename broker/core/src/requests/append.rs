@@ -7,7 +7,6 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use vltava_model::batch::{Batch, MAX_BATCH_BYTES};
 use vltava_model::configs::{CleanupPolicy, TopicConfig};
-use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, Refusal};
 
 use super::membership::{self, Membership};
@@ -112,8 +111,7 @@ impl PendingAppend {
         let (Err(invalid), Some(batch)) = (&self.queued, sequence) else { return };
         let id = topic.id.or_else(|| Some(topic.find_in(&state.image())?.id));
         let topic = id.map_or_else(|| TopicKey::unresolved(topic.name), TopicKey::Id);
-        let code = invalid.refusal.code;
-        state.batch_admission.locked().record_refusal(topic, partition, batch, code, Instant::now());
+        state.record_refusal(topic, partition, batch, invalid.refusal.code);
     }
 
     /// Waits for the result. After an error the batch may or may not be in the log.
@@ -362,6 +360,7 @@ fn no_transactional_id() -> Refusal {
 #[cfg(test)]
 mod tests {
     use vltava_model::batch::{BatchBuilder, Compression, ProducerStamp};
+    use vltava_model::locking::MutexExt;
     use vltava_model::{ProducerEpoch, ProducerId, Sequence};
     use vltava_storage::MemoryStorage;
 
