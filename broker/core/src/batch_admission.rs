@@ -6,7 +6,7 @@
 //! | position | evidence of an earlier outstanding batch | verdict |
 //! |---|---|---|
 //! | `Decided` | not needed | as the log says: append, duplicate, or a permanent error |
-//! | `First`, `Unknown` | the first attempt since the previous batch was refused here, or the first on a connection that was open then | retry |
+//! | `First`, `Unknown` | the previous batch was refused here, and the client has not been told to retry since | retry |
 //! | `Gap` | the same, if that error was retriable | retry |
 //! | `Unknown` | the first attempt at a new leader, unless the client is [`ClientKind::Legacy`] | retry |
 //! | `Gap` | the first attempt at a new leader | retry |
@@ -106,6 +106,14 @@ impl BatchSequence {
     }
 }
 
+/// How a batch reached this broker.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Attempt {
+    /// Connections are numbered in the order of their opening.
+    pub connection: u64,
+    pub arrived_at: Instant,
+}
+
 /// The leader of the partition that a batch is for.
 #[derive(Clone, Copy, Debug)]
 pub struct Leader<'a> {
@@ -153,20 +161,38 @@ struct RefusedBatch {
     is_retriable: bool,
     /// The newest connection of any client at that time.
     latest_connection: u64,
-    /// The connection on which the next batch has since been told to retry.
-    retried_on: Option<u64>,
+    retries: CausedRetries,
+}
+
+/// How often a refusal has made the next batch retry.
+#[derive(Clone, Copy)]
+enum CausedRetries {
+    None,
+    One { connection: u64 },
+    Two,
 }
 
 impl RefusedBatch {
-    /// Whether the next batch on `connection` is the client's response to being told to retry. An abandoned connection can
-    /// deliver the same batches as its successor, so another one that was already open says nothing about the client.
-    fn is_answered_on(&self, connection: u64) -> bool {
-        self.retried_on.is_some_and(|earlier| connection == earlier || connection > self.latest_connection)
+    /// Counts an attempt of the next batch. Returns `None` if it shows that the client has given up this batch.
+    fn after_attempt(self, attempt: Attempt) -> Option<Self> {
+        let retries = match self.retries {
+            // It was still queued at the refusal, so the client may have sent both batches again.
+            retries if attempt.arrived_at < self.at => retries,
+            CausedRetries::None => CausedRetries::One { connection: attempt.connection },
+            // An abandoned connection can deliver the same batches as its successor.
+            CausedRetries::One { connection }
+                if attempt.connection != connection && attempt.connection <= self.latest_connection =>
+            {
+                CausedRetries::Two
+            }
+            CausedRetries::One { .. } | CausedRetries::Two => return None,
+        };
+        Some(Self { retries, ..self })
     }
 }
 
 impl BatchAdmission {
-    /// Records a batch that was not appended. Connections are numbered in the order of their opening.
+    /// Records a batch that was not appended.
     pub fn record_refusal(
         &mut self,
         topic: TopicKey,
@@ -177,15 +203,15 @@ impl BatchAdmission {
         now: Instant,
     ) {
         let is_retriable = code.class() != ErrorClass::GiveUp;
-        let refusal = RefusedBatch { at: now, is_retriable, latest_connection, retried_on: None };
+        let refusal = RefusedBatch { at: now, is_retriable, latest_connection, retries: CausedRetries::None };
         self.refusals.insert(BatchEnd::new(topic, partition, batch.stamp, batch.end()), refusal);
     }
 
-    /// Applies the module's table to a batch that arrived on `connection`.
+    /// Applies the module's table to a batch.
     pub fn decide(
         &mut self,
         position: Position,
-        connection: u64,
+        attempt: Attempt,
         leader: &Leader<'_>,
         now: Instant,
     ) -> Verdict {
@@ -195,12 +221,12 @@ impl BatchAdmission {
                 if client != ClientKind::Legacy
                     && self.is_first_attempt_at_new_leader(batch, leader, now) =>
             {
+                // One retry serves both reasons.
+                self.claim_previous_refusal(batch, attempt, leader, now);
                 Verdict::Retry
             }
-            Position::First(batch) | Position::Unknown(batch, _) => {
-                self.resume(batch, connection, leader, now)
-            }
-            Position::Gap(batch) => self.explain_gap(batch, connection, leader, now),
+            Position::First(batch) | Position::Unknown(batch, _) => self.resume(batch, attempt, leader, now),
+            Position::Gap(batch) => self.explain_gap(batch, attempt, leader, now),
         }
     }
 
@@ -209,12 +235,12 @@ impl BatchAdmission {
     fn resume(
         &mut self,
         batch: BatchSequence,
-        connection: u64,
+        attempt: Attempt,
         leader: &Leader<'_>,
         now: Instant,
     ) -> Verdict {
         // A batch that was appended after all must not hold up its producer once that has expired.
-        let previous = self.claim_previous_refusal(batch, connection, leader, now);
+        let previous = self.claim_previous_refusal(batch, attempt, leader, now);
         if previous.is_some_and(|previous| now < previous.at + leader.producer_expiration) {
             return Verdict::Retry;
         }
@@ -230,11 +256,11 @@ impl BatchAdmission {
     fn explain_gap(
         &mut self,
         batch: BatchSequence,
-        connection: u64,
+        attempt: Attempt,
         leader: &Leader<'_>,
         now: Instant,
     ) -> Verdict {
-        let previous = self.claim_previous_refusal(batch, connection, leader, now);
+        let previous = self.claim_previous_refusal(batch, attempt, leader, now);
         let is_previous_awaited = previous.is_some_and(|previous| previous.is_retriable);
         if (is_previous_awaited || self.is_first_attempt_at_new_leader(batch, leader, now))
             && !seeded(SeededBug::ReportsGapAfterRefusal)
@@ -250,15 +276,13 @@ impl BatchAdmission {
     fn claim_previous_refusal(
         &mut self,
         batch: BatchSequence,
-        connection: u64,
+        attempt: Attempt,
         leader: &Leader<'_>,
         now: Instant,
     ) -> Option<RefusedBatch> {
         let (key, previous) = self.last_refusal(leader, batch.stamp, batch.stamp.base_sequence)?;
-        if previous.is_answered_on(connection) || now >= previous.at + OUTSTANDING_PERIOD {
-            return None;
-        }
-        self.refusals.insert(key, RefusedBatch { retried_on: Some(connection), ..previous });
+        let previous = previous.after_attempt(attempt).filter(|_| now < previous.at + OUTSTANDING_PERIOD)?;
+        self.refusals.insert(key, previous);
         Some(previous)
     }
 

@@ -234,7 +234,7 @@ pub async fn produce(handle: &PartitionHandle, values: &[&[u8]]) -> usize {
     }
     let batch = builder.build_batch();
     let length = batch.bytes().len();
-    append(handle, batch, AppendOrigin::PLAIN).await;
+    append(handle, batch, AppendOrigin::plain()).await;
     length
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | command | meaning |
 //! |---|---|
-//! | `send SEQUENCE [records=1] [epoch=0] [time=0] [connection=1] [transactional] => VERDICT` | the producer's batch reaches the leader |
+//! | `send SEQUENCE [records=1] [epoch=0] [time=0] [connection=1] [transactional] [queued] => VERDICT` | the producer's batch reaches the leader; a queued one arrived before the previous command |
 //! | `refuse SEQUENCE CODE [records=1] [unresolved]` | a batch fails for another reason, also before its topic exists |
 //! | `client legacy`, `client v2` | the [`ClientKind`], instead of `Pipelining` |
 //! | `marker [epoch=0]` | the producer's transaction ends |
@@ -24,6 +24,7 @@ const PARTITION: PartitionIndex = PartitionIndex::new(0);
 const PRODUCER: ProducerId = ProducerId::new(7);
 /// A connection with a higher number was opened after the last refusal.
 const OPEN_CONNECTIONS: u64 = 2;
+const COMMAND_TIME: Duration = Duration::from_micros(1);
 
 struct ScriptedLog {
     producers: Producers,
@@ -106,9 +107,13 @@ impl Script {
 
     /// Returns the verdict of a `send`, and nothing for other commands.
     fn run(&mut self, words: &[&str]) -> String {
-        self.now += Duration::from_micros(1);
+        self.now += COMMAND_TIME;
         match *words {
-            ["send", ..] => return self.send(batch(words), option(words, "connection").unwrap_or(1)),
+            ["send", ..] => {
+                let queued = if words.contains(&"queued") { 2 * COMMAND_TIME } else { Duration::ZERO };
+                let connection = option(words, "connection").unwrap_or(1);
+                return self.send(batch(words), Attempt { connection, arrived_at: self.now - queued });
+            }
             ["refuse", _, name, ..] => {
                 let code =
                     (1..200).filter_map(ErrorCode::from_number).find(|code| code.name() == name).unwrap();
@@ -149,11 +154,11 @@ impl Script {
         String::new()
     }
 
-    fn send(&mut self, batch: Batch, connection: u64) -> String {
+    fn send(&mut self, batch: Batch, attempt: Attempt) -> String {
         let check = self.log.producers.check_joined(batch.header(), Some(self.log.end));
         let position = Position::of(batch.header(), self.client, check, &self.log);
         let topic = TopicKey::Id(self.leader.topic);
-        match self.admission.decide(position, connection, &self.leader, self.now) {
+        match self.admission.decide(position, attempt, &self.leader, self.now) {
             Verdict::Append => {
                 self.log.append(batch);
                 "append".to_owned()

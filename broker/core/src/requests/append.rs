@@ -14,7 +14,7 @@ use super::schedule_fence;
 use super::schema_ids::SchemaIdCheck;
 use super::validation::{self, InvalidBatch, RecordError};
 use super::{Caller, Operation, Resource, TopicRef, authorise, authorise_any_topic, may, target};
-use crate::batch_admission::{BatchSequence, ClientKind, TopicKey};
+use crate::batch_admission::{Attempt, BatchSequence, ClientKind, TopicKey};
 use crate::cluster_time::HoldReason;
 use crate::shard::command::{Acks, AppendOrigin, Command, Produce, ProduceAck, ProduceFailure};
 use crate::shard::handle::PartitionHandle;
@@ -312,8 +312,8 @@ async fn prepare(
     }
     handle.shared().traffic().topic().producers().record(caller, wall_ms);
     let timeout = if append.timeout.is_zero() { DEFAULT_TIMEOUT } else { append.timeout.min(MAX_TIMEOUT) };
-    let client =
-        |joined_at| AppendOrigin::Client { joined_at, client: append.client, connection: caller.connection };
+    let attempt = Attempt { connection: caller.connection, arrived_at: now };
+    let client = |joined_at| AppendOrigin::Client { joined_at, client: append.client, attempt };
     let (expected_epoch, origin) = match append.transaction {
         Some(Membership::Confirmed(end)) => (Some(end.epoch), client(Some(end.offset))),
         Some(Membership::Offsets(end)) => (Some(end.epoch), AppendOrigin::Groups { joined_at: end.offset }),
@@ -394,11 +394,16 @@ mod tests {
                 took_over_at: None,
                 producer_expiration: Duration::MAX,
             };
-            let now = Instant::now();
             pending.record_refusal(&state, topic, partition.partition, Some(sequence(base)));
+            let now = Instant::now();
             let next = Position::Gap(sequence(base + 1));
             assert_eq!(
-                state.batch_admission.locked().decide(next, 0, &leader, now),
+                state.batch_admission.locked().decide(
+                    next,
+                    Attempt { connection: 0, arrived_at: now },
+                    &leader,
+                    now
+                ),
                 Verdict::Retry,
                 "{topic:?}"
             );

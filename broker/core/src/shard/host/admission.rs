@@ -14,7 +14,7 @@ use crate::shard::turn::Turn;
 
 impl Host {
     pub(super) fn admit(&self, turn: &Turn<'_>, check: ProducerCheck, request: &Produce) -> Verdict {
-        let AppendOrigin::Client { client, connection, .. } = request.origin else { return check.into() };
+        let AppendOrigin::Client { client, attempt, .. } = request.origin else { return check.into() };
         let position = Position::of(request.batch.header(), client, check, self);
         // Nearly all batches end here, without the lock that the shards share.
         if let Position::Decided(verdict) = position {
@@ -27,7 +27,7 @@ impl Host {
             took_over_at: self.took_over_at,
             producer_expiration: turn.state.limits().producer_expiration,
         };
-        turn.state.batch_admission.locked().decide(position, connection, &leader, Instant::now())
+        turn.state.batch_admission.locked().decide(position, attempt, &leader, Instant::now())
     }
 
     /// Notes whether another broker may have led before `epoch`. Call it before the new role is published.

@@ -370,7 +370,7 @@ fn an_idle_log_keeps_no_batches_in_memory() {
         acks,
         deadline,
         expected_epoch: None,
-        origin: AppendOrigin::PLAIN,
+        origin: AppendOrigin::plain(),
         reply,
     })));
     alone.wait_until_durable(1);

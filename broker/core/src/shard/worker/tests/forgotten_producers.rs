@@ -92,7 +92,7 @@ fn a_batch_does_not_overtake_one_that_is_refused_just_before() {
         let times = is_disk_full.into();
         leader.storage.inject(Fault { at: FaultPoint::Write, path: ".log".into(), after: 0, times, error });
         let acks = if is_disk_full { Acks::Leader } else { Acks::All };
-        let first = (numbered(Some(0)), AppendOrigin::PLAIN);
+        let first = (numbered(Some(0)), AppendOrigin::plain());
         assert!(base_offset(&mut leader.send_with(acks, None, [first])[0]).is_err());
         assert_eq!(leader.pipeline([1]), [RETRY]);
     }

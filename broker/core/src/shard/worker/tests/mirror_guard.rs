@@ -37,7 +37,7 @@ fn the_mirror_and_clients_never_both_write() {
             MirrorState::Stopped => Err(ErrorCode::NotEnoughReplicas),
             _ => Err(ErrorCode::PolicyViolation),
         };
-        assert_eq!(append(&mut leader, (batch(), AppendOrigin::PLAIN)), expected);
+        assert_eq!(append(&mut leader, (batch(), AppendOrigin::plain())), expected);
         let origins = [
             DeletionOrigin::Client,
             DeletionOrigin::Mirror(LeaderEpoch::new(1)),

@@ -37,7 +37,7 @@ pub(super) fn numbered(sequence: Option<u32>) -> Batch {
 impl Follower {
     /// Clients send one batch each, all within a turn.
     pub(super) fn produce(&mut self, sequences: &[Option<u32>]) -> Vec<ResponseReceiver> {
-        let origin = AppendOrigin::PLAIN;
+        let origin = AppendOrigin::plain();
         self.send_together(sequences.iter().map(|sequence| (numbered(*sequence), origin)))
     }
 
@@ -114,7 +114,7 @@ fn after_a_takeover_another_producers_batch_is_no_duplicate() {
             let stamp = ProducerStamp { id, epoch: ProducerEpoch::ZERO, base_sequence: Sequence::ZERO };
             let mut builder = BatchBuilder::new(Compression::None).producer(stamp);
             builder.append(timestamp_ms, None, None, &[]).unwrap();
-            (builder.build_batch(), AppendOrigin::PLAIN)
+            (builder.build_batch(), AppendOrigin::plain())
         }));
         alone.wait_until_durable(1);
         assert_eq!(Vec::from_iter(responses.iter_mut().map(base_offset)), [Ok(0), Ok(0), expected]);
@@ -128,7 +128,7 @@ fn below_the_minimum_isr_no_batch_gets_a_sequence_error() {
     alone.assign_led_by(ME, vec![ME], 1);
     // The producer is unknown in the first round, and known in the second.
     for next in [0, 1] {
-        let batches = [next, next + 1].map(|sequence| (numbered(Some(sequence)), AppendOrigin::PLAIN));
+        let batches = [next, next + 1].map(|sequence| (numbered(Some(sequence)), AppendOrigin::plain()));
         let outcomes = Vec::from_iter(alone.send_with(Acks::All, None, batches).iter_mut().map(base_offset));
         assert_eq!(outcomes, [Err(ErrorCode::NotEnoughReplicas), Err(RETRY_CODE)]);
         alone.produce(&[Some(next)]);

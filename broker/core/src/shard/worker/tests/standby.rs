@@ -36,7 +36,7 @@ fn commands_and_timers_run_during_a_hung_commit() {
             acks: vltava_partition::Acks::All,
             deadline: Instant::now() + timeout,
             expected_epoch: None,
-            origin: AppendOrigin::PLAIN,
+            origin: AppendOrigin::plain(),
             reply,
         };
         shard.send(Command::Produce(Box::new(request))).unwrap();
