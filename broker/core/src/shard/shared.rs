@@ -230,8 +230,9 @@ impl PartitionShared {
             return Some(local);
         }
         let Some(LedTier { manifest, .. }) = self.led_tier() else {
-            return Some(local)
-                .filter(|local| *local == Offset::ZERO || seeded(SeededBug::TakesLocalStartForLogStart));
+            // Retention in the store can be ahead of that on the disk.
+            let is_untrimmed = local.max(self.tier.recorded_start()) == Offset::ZERO;
+            return (is_untrimmed || seeded(SeededBug::TakesLocalStartForLogStart)).then_some(local);
         };
         Some(if manifest.is_empty() { manifest.log_start().max(local) } else { manifest.log_start() })
     }

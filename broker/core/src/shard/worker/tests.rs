@@ -445,3 +445,12 @@ fn a_refused_batch_stops_only_its_replica() {
     assert!(follower.worker.state.failed_directories().is_empty());
     assert_eq!(follower.after_power_cut().log_end(), Offset::new(2));
 }
+
+#[test]
+fn a_leader_without_its_manifest_does_not_take_expired_records_for_the_log_start() {
+    let leader = produce::alone();
+    leader.shared.tier().set_enabled(true);
+    assert_eq!(leader.shared.known_log_start(), Some(Offset::ZERO));
+    leader.shared.tier().set_recorded_start(Offset::new(7));
+    assert_eq!(leader.shared.known_log_start(), None);
+}
