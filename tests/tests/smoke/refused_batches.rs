@@ -66,12 +66,15 @@ fn a_retriable_refusal_is_not_followed_by_a_sequence_error() {
 }
 
 #[test]
-fn a_producer_continues_in_a_recreated_topic_without_an_error() {
+fn a_producer_continues_in_order_in_a_recreated_topic() {
     let cluster = Cluster::with(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
     let mut produce = connect(&cluster, 1);
     cluster.cli(&["topics", "create", TOPIC]).ok();
     assert_eq!([0, 1].map(&mut produce), [[None; 2]; 2]);
     cluster.cli(&["topics", "delete", TOPIC, "--yes"]).ok();
     cluster.cli(&["topics", "create", TOPIC]).ok();
+    // Batch 2 has gone to the deleted topic's leader.
+    let retry = [Some(ErrorCode::NotEnoughReplicas), Some(ErrorCode::ThrottlingQuotaExceeded)];
+    assert_eq!([3, 2].map(&mut produce), [retry; 2]);
     assert_eq!([2, 3].map(&mut produce), [[None; 2]; 2]);
 }

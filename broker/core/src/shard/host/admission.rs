@@ -35,7 +35,8 @@ impl Host {
         let has_predecessor = match *self.shared.role() {
             ReplicaRole::Following { .. } => true,
             ReplicaRole::Leading { epoch: before, .. } => before.next() < epoch,
-            ReplicaRole::Offline => self.log.log_end() > Offset::ZERO,
+            // A recreated topic continues the epochs of the deleted one, whose leaders its clients may still know.
+            ReplicaRole::Offline => epoch > LeaderEpoch::ZERO || self.log.log_end() > Offset::ZERO,
         };
         if has_predecessor {
             self.took_over_at = Some(Instant::now());

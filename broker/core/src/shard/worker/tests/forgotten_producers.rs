@@ -4,7 +4,7 @@ use bytes::Bytes;
 use vltava_model::configs::CleanupPolicy;
 use vltava_partition::Acks;
 
-use super::produce::{alone, base_offset, numbered};
+use super::produce::{alone, base_offset, first_leader, numbered};
 use super::*;
 use crate::batch_admission::RETRY_CODE;
 use crate::shard::command::DeletionOrigin;
@@ -56,17 +56,19 @@ fn successor() -> Follower {
 
 #[test]
 fn a_forgotten_producer_continues_at_once_under_the_first_leader() {
-    let mut leader = alone();
-    leader.assign_led_by(ME, vec![ME], 2);
+    let mut leader = first_leader();
+    leader.assign_led_by(ME, vec![ME], 1);
     assert_eq!(leader.pipeline([8, 9, 8, 11]), [Ok(0), Ok(1), Ok(0), GAP]);
 }
 
 #[test]
 fn a_forgotten_producer_continues_in_order_at_a_new_leader() {
     // This one has missed an epoch, in which another broker may have led.
-    let mut returned = alone();
-    returned.assign_led_by(ME, vec![ME], 3);
-    for mut leader in [successor(), returned] {
+    let mut returned = first_leader();
+    returned.assign_led_by(ME, vec![ME], 2);
+    // The log of a recreated topic begins in a later epoch.
+    let recreated = alone();
+    for mut leader in [successor(), returned, recreated] {
         assert_eq!(leader.pipeline([8, 9]), [RETRY; 2]);
         assert_eq!(leader.pipeline([9]), [RETRY], "it would overtake the first one");
         assert_eq!(leader.pipeline([8, 9, 8, 11, 11]), [Ok(0), Ok(1), Ok(0), RETRY, GAP]);
@@ -87,7 +89,7 @@ fn a_batch_does_not_overtake_one_that_is_refused_just_before() {
     for is_disk_full in [false, true] {
         let mut leader = Follower::new(1);
         leader.config.min_insync_replicas = 2;
-        leader.assign_led_by(ME, vec![ME], 1);
+        leader.assign_led_by(ME, vec![ME], 0);
         let error = std::io::ErrorKind::StorageFull;
         let times = is_disk_full.into();
         leader.storage.inject(Fault { at: FaultPoint::Write, path: ".log".into(), after: 0, times, error });
@@ -102,7 +104,7 @@ fn a_batch_does_not_overtake_one_that_is_refused_just_before() {
 fn old_timestamps_excuse_no_gap_in_a_compacted_topic() {
     let mut leader = Follower::new(1);
     leader.config.cleanup = CleanupPolicy { delete: false, compact: true };
-    leader.assign_led_by(ME, vec![ME], 1);
+    leader.assign_led_by(ME, vec![ME], 0);
     // Their timestamps are older than `producer.id.expiration.ms`.
     assert_eq!(leader.pipeline([0, 2, 2, 1]), [Ok(0), GAP, GAP, Ok(1)]);
 }

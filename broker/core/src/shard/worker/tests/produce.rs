@@ -18,6 +18,13 @@ pub(super) fn alone() -> Follower {
     alone
 }
 
+/// As [`alone`], in the first epoch of a partition that has had no other leader.
+pub(super) fn first_leader() -> Follower {
+    let mut leader = Follower::new(1);
+    leader.assign_led_by(ME, vec![ME], 0);
+    leader
+}
+
 /// One record, from an idempotent producer if it has a sequence number.
 pub(super) fn numbered(sequence: Option<u32>) -> Batch {
     let stamp = |sequence| ProducerStamp {
@@ -92,7 +99,7 @@ fn batches_of_one_turn_are_written_together() {
 
 #[test]
 fn within_a_turn_the_order_of_a_producer_holds() {
-    let mut alone = alone();
+    let mut alone = first_leader();
     let mut responses = alone.produce(&[Some(0), Some(2), Some(1), Some(1), Some(0), Some(3), Some(2)]);
     alone.wait_until_durable(3);
     let outcomes: Vec<_> = responses.iter_mut().map(base_offset).collect();
@@ -149,7 +156,7 @@ fn on_a_full_disk_nothing_of_the_turn_is_written_or_acknowledged() {
 
 #[test]
 fn refused_appends_are_distinguished_from_those_in_doubt() {
-    let mut alone = alone();
+    let mut alone = first_leader();
     let mut responses = alone.produce(&[Some(0), Some(7)]);
     let late = responses.pop().unwrap().try_recv().unwrap();
     assert_eq!(late, Err(ProduceFailure::Refused(ErrorCode::OutOfOrderSequenceNumber)));
