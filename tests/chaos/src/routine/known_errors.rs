@@ -126,6 +126,15 @@ const KNOWN_ERRORS: &[KnownError] = &[
         reason: "it refuses to write to a recreated topic",
     },
     KnownError {
+        source: Source::Client,
+        libraries: &[KafkaGo],
+        workloads: &[Producer],
+        occasion: During(Recreate),
+        // A broker's refusal of a record would begin with "Kafka write errors".
+        texts: &["delivery: \"[3] Unknown Topic Or Partition"],
+        reason: "if it read the metadata while the topic did not exist, it sends nothing until it reads them again",
+    },
+    KnownError {
         source: Source::OnlyKafka,
         libraries: &[Librdkafka, Java2020],
         workloads: &[Producer, Transactional],
