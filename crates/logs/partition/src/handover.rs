@@ -81,12 +81,12 @@ impl Leader {
     }
 }
 
-/// Whether the follower's log has all of this log's records, and more.
+/// Whether the follower's log has all of this log's records or has deleted them, and has more.
 fn extends_log(ctx: &Context, request: &FollowerSubscribe) -> bool {
     let end = ctx.log.offsets().log_end;
     // Two logs with a record of the same epoch at the same offset are equal up to there.
     let shares_last_record = end.get().checked_sub(1).map(Offset::new).is_some_and(|last| {
         ctx.log.epochs().epoch_of(last).is_some_and(|own| request.recent_epochs.epoch_of(last) == Some(own))
     });
-    request.log_end > end && (shares_last_record || request.log_start == end)
+    request.log_end > end && (shares_last_record || request.log_start >= end)
 }

@@ -56,6 +56,7 @@ fn only_a_log_that_extends_the_leaders_takes_over() {
     assert!(takes_over(&[(3, 0), (4, 10)], 20));
     assert!(takes_over(&[(3, 0), (4, 15)], 20));
     assert!(takes_over(&[(4, 10)], 20));
+    assert!(takes_over(&[(3, 15)], 20), "retention has passed the leader's end");
     assert!(!takes_over(&[(3, 0)], 10));
     assert!(!takes_over(&[(3, 0), (4, 9)], 20));
     assert!(!takes_over(&[(2, 0)], 20));
