@@ -10,6 +10,7 @@
 //! | `Gap` | the same, if that error was retriable | retry |
 //! | `Unknown` | the first attempt at a new leader, unless the client is [`ClientKind::Legacy`] | retry |
 //! | `Gap` | the first attempt at a new leader | retry |
+//! | `Gap` | the ISR is below its minimum, so a replica outside it may have the missing batches | retry |
 //! | `First`, `Unknown` | none | append |
 //! | `Gap` | none | `OUT_OF_ORDER_SEQUENCE_NUMBER` |
 //!
@@ -122,6 +123,8 @@ pub struct Leader<'a> {
     pub partition: PartitionIndex,
     /// When it took over; `None` if the partition has had no other leader.
     pub took_over_at: Option<Instant>,
+    /// Whether its ISR is too small to commit. It may then lack records, and hand over to a replica that has them.
+    pub is_commit_blocked: bool,
     /// `producer.id.expiration.ms`.
     pub producer_expiration: Duration,
 }
@@ -226,6 +229,7 @@ impl BatchAdmission {
                 Verdict::Retry
             }
             Position::First(batch) | Position::Unknown(batch, _) => self.resume(batch, attempt, leader, now),
+            Position::Gap(_) if leader.is_commit_blocked => Verdict::Retry,
             Position::Gap(batch) => self.explain_gap(batch, attempt, leader, now),
         }
     }

@@ -7,6 +7,7 @@
 //! | `client legacy`, `client v2` | the [`ClientKind`], instead of `Pipelining` |
 //! | `marker [epoch=0]` | the producer's transaction ends |
 //! | `elect [takeover]` | this broker takes over from another one, or from another cluster |
+//! | `isr short`, `isr full` | the ISR falls below its minimum; it recovers |
 //! | `recreate`, `forget` | the topic is replaced; the log forgets the producer |
 //! | `compact` | compaction can have removed the producer's last batches |
 //! | `expiration SECONDS`, `wait SECONDS` | `producer.id.expiration.ms`; time passes |
@@ -94,6 +95,7 @@ impl Script {
             topic_name: TOPIC,
             partition: PARTITION,
             took_over_at: None,
+            is_commit_blocked: false,
             producer_expiration: Duration::from_secs(86_400),
         };
         Self {
@@ -139,6 +141,7 @@ impl Script {
                 self.leader.took_over_at = Some(self.now);
                 self.log.epoch = LeaderEpoch::FIRST_TAKEOVER;
             }
+            ["isr", size @ ("short" | "full")] => self.leader.is_commit_blocked = size == "short",
             ["recreate"] => {
                 self.leader = Leader { topic: TopicId::new(2), took_over_at: None, ..self.leader };
                 self.log = ScriptedLog::new();

@@ -392,6 +392,7 @@ mod tests {
                 topic_name: if topic.name == "t" { "" } else { topic.name },
                 partition: partition.partition,
                 took_over_at: None,
+                is_commit_blocked: false,
                 producer_expiration: Duration::MAX,
             };
             pending.record_refusal(&state, topic, partition.partition, Some(sequence(base)));

@@ -39,9 +39,7 @@ impl Context<'_> {
 
     /// The smallest ISR that may commit. Replicas that are still being added do not raise it.
     pub(crate) fn min_insync(&self) -> MinInsync {
-        let state = &self.assignment.state;
-        let replicas = state.replicas.len().saturating_sub(state.adding);
-        MinInsync::new(self.settings.min_insync, self.settings.min_insync_racks, replicas)
+        min_insync(self.assignment, self.settings)
     }
 
     /// Whether an ISR has enough members and racks to commit.
@@ -62,4 +60,9 @@ impl Context<'_> {
     pub(crate) fn refuse(&mut self, token: RequestToken, code: ErrorCode) {
         self.emit(Effect::Ack { token, result: Err(code) });
     }
+}
+
+pub(crate) fn min_insync(assignment: &Assignment, settings: &PartitionSettings) -> MinInsync {
+    let replicas = assignment.state.replicas.len().saturating_sub(assignment.state.adding);
+    MinInsync::new(settings.min_insync, settings.min_insync_racks, replicas)
 }

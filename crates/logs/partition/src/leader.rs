@@ -9,12 +9,12 @@ use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
 use crate::Time;
 use crate::ack_queue::{AckQueue, PendingAck};
-use crate::context::Context;
+use crate::context::{Context, min_insync};
 use crate::divergence::compare_logs;
 use crate::effect::{Effect, SubscribeReply};
 use crate::event::{
-    Acks, AwaitCommitted, Durability, FollowerProgress, FollowerSubscribe, FollowerSuspended, IsrOutcome,
-    PartitionSettings, Produce, ProposalId, RequestToken,
+    Acks, Assignment, AwaitCommitted, Durability, FollowerProgress, FollowerSubscribe, FollowerSuspended,
+    IsrOutcome, PartitionSettings, Produce, ProposalId, RequestToken,
 };
 use crate::handover::Successors;
 use crate::isr::Isr;
@@ -175,7 +175,7 @@ impl Leader {
         if produce.records == 0 {
             return Err(ErrorCode::InvalidRecord);
         }
-        if produce.acks == Acks::All && self.is_commit_blocked(ctx) {
+        if produce.acks == Acks::All && self.is_commit_blocked(ctx.assignment, ctx.settings) {
             vltava_model::mark_branch!(RefusalBelowMinIsr);
             return Err(ErrorCode::NotEnoughReplicas);
         }
@@ -388,8 +388,10 @@ impl Leader {
 
     /// Whether nothing may be committed now: the ISR has too few members or racks by this broker's config,
     /// or the controller, whose config may be newer, has eligible leader replicas outside the ISR.
-    fn is_commit_blocked(&self, ctx: &Context) -> bool {
-        self.isr.has_eligible_outside_isr() || !ctx.is_enough(self.isr.committed().iter().copied())
+    pub(crate) fn is_commit_blocked(&self, assignment: &Assignment, settings: &PartitionSettings) -> bool {
+        self.isr.has_eligible_outside_isr()
+            || !min_insync(assignment, settings)
+                .is_met_by(self.isr.committed().iter().copied(), &settings.racks)
     }
 
     /// Advances the high watermark to the lowest replicated offset of all current and pending ISR members,
@@ -405,7 +407,7 @@ impl Leader {
     }
 
     fn replicated_by_all(&self, ctx: &Context) -> Option<Offset> {
-        if self.is_commit_blocked(ctx) && !seeded(SeededBug::CommitsBelowMinIsr) {
+        if self.is_commit_blocked(ctx.assignment, ctx.settings) && !seeded(SeededBug::CommitsBelowMinIsr) {
             return None;
         }
         let mut lowest = ctx.log.offsets().replicated(ctx.durability());

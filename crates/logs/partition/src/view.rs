@@ -85,6 +85,14 @@ impl Partition {
         }
     }
 
+    /// Whether this replica leads, and its ISR is too small to commit.
+    pub fn is_commit_blocked(&self) -> bool {
+        match (&self.role, &self.assignment) {
+            (Role::Leader(leader), Some(assignment)) => leader.is_commit_blocked(assignment, &self.settings),
+            _ => false,
+        }
+    }
+
     /// Whether a replica is in this leader's ISR, or may be through a pending change.
     pub fn may_be_in_sync(&self, node: NodeId) -> bool {
         match &self.role {

@@ -25,6 +25,7 @@ impl Host {
             topic_name: &self.shared.topic_name(),
             partition: self.partition.partition,
             took_over_at: self.took_over_at,
+            is_commit_blocked: self.machine.is_commit_blocked(),
             producer_expiration: turn.state.limits().producer_expiration,
         };
         turn.state.batch_admission.locked().decide(position, attempt, &leader, Instant::now())
