@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use vltava_controller::{ControllerHandle, ControllerSettings};
-use vltava_model::{DirectoryId, NodeId};
+use vltava_model::{DirectoryId, ErrorCode, NodeId};
+use vltava_proto::status::refusal_of;
 use vltava_proto::v1::*;
 
 use crate::brokers::{alter, alter_with_retries};
@@ -61,7 +62,14 @@ impl EmptiedVoter {
 
     async fn remove(&self, directory: DirectoryId) -> Result<(), String> {
         let request = RemoveVoterRequest { node_id: self.id, directory_id: directory.to_wire() };
-        self.cluster.admin().await.remove_voter(request).await.map(drop).map_err(|it| it.message().into())
+        // With one voter down, a pause of either other one interrupts a write.
+        let removed = until("a controller decides", async || {
+            match self.cluster.admin().await.remove_voter(request.clone()).await {
+                Err(status) if refusal_of(&status).code == ErrorCode::NotController => None,
+                decided => Some(decided),
+            }
+        });
+        removed.await.map(drop).map_err(|it| it.message().into())
     }
 
     async fn add(&self, node_id: u32) -> Result<(), String> {
@@ -192,7 +200,7 @@ async fn removals_during_a_succession_outlast_snapshots() {
     let new = voter.start().await;
     wait_for_repair(&voter.cluster, RepairState::Delayed, "silent").await;
     voter.remove(new).await.unwrap();
-    alter(&voter.cluster, &[("broker.session.timeout.ms", "2000")]).await.unwrap();
+    alter_with_retries(&voter.cluster, &[("broker.session.timeout.ms", "2000")]).await;
     voter.restart_from_snapshots().await;
     wait_for_repair(&voter.cluster, RepairState::Unsafe, "has lost its vote").await;
 
@@ -239,8 +247,14 @@ enum FailoverPoint {
 
 async fn fail_over_at_every_step(count: u32) {
     use FailoverPoint::*;
+    // A Raft request times out after one heartbeat interval, most of which the delay below would otherwise use up.
+    let patient = || ControllerSettings {
+        heartbeat_interval: Duration::from_millis(300),
+        election_timeout: Duration::from_millis(1500),
+        ..settings()
+    };
     for point in [Nothing, Admitted, Retired, AppendedJoint, ReplicatedJoint, AppendedFinal] {
-        let mut voter = EmptiedVoter::of(Cluster::start_behind_proxies(count, settings()).await).await;
+        let mut voter = EmptiedVoter::of(Cluster::start_behind_proxies(count, patient()).await).await;
         // Each step lasts long enough to be seen.
         for node in &voter.cluster.nodes {
             node.proxy.as_ref().unwrap().delay.send_replace(Duration::from_millis(70));
