@@ -123,7 +123,7 @@ pub struct Leader<'a> {
     pub partition: PartitionIndex,
     /// When it took over; `None` if the partition has had no other leader.
     pub took_over_at: Option<Instant>,
-    /// Whether its ISR is too small to commit. It may then lack records, and hand over to a replica that has them.
+    /// Whether its ISR is too small to acknowledge the batch. It may then lack records, and hand over to a replica that has them.
     pub is_commit_blocked: bool,
     /// `producer.id.expiration.ms`.
     pub producer_expiration: Duration,

@@ -8,7 +8,7 @@ use vltava_model::{LeaderEpoch, Offset, ProducerId};
 
 use super::Host;
 use crate::batch_admission::{Leader, LogFacts, Position, Verdict};
-use crate::shard::command::{AppendOrigin, Produce};
+use crate::shard::command::{Acks, AppendOrigin, Produce};
 use crate::shard::shared::ReplicaRole;
 use crate::shard::turn::Turn;
 
@@ -25,7 +25,7 @@ impl Host {
             topic_name: &self.shared.topic_name(),
             partition: self.partition.partition,
             took_over_at: self.took_over_at,
-            is_commit_blocked: self.machine.is_commit_blocked(),
+            is_commit_blocked: request.acks == Acks::All && self.machine.is_commit_blocked(),
             producer_expiration: turn.state.limits().producer_expiration,
         };
         turn.state.batch_admission.locked().decide(position, attempt, &leader, Instant::now())

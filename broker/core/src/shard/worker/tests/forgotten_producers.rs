@@ -101,6 +101,16 @@ fn a_batch_does_not_overtake_one_that_is_refused_just_before() {
 }
 
 #[test]
+fn a_leader_below_the_minimum_isr_reports_no_gap() {
+    let mut leader = Follower::new(1);
+    leader.config.min_insync_replicas = 2;
+    leader.assign_led_by(ME, vec![ME], 0);
+    assert_eq!(leader.pipeline([0, 2]), [Ok(0), GAP]);
+    let gap = (numbered(Some(2)), AppendOrigin::plain());
+    assert_eq!(base_offset(&mut leader.send_with(Acks::All, None, [gap])[0]), RETRY);
+}
+
+#[test]
 fn old_timestamps_excuse_no_gap_in_a_compacted_topic() {
     let mut leader = Follower::new(1);
     leader.config.cleanup = CleanupPolicy { delete: false, compact: true };
