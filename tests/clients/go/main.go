@@ -141,8 +141,14 @@ func numbers(from, to int) []string {
 }
 
 func (s *suite) make(name string, configs map[string]*string) (string, error) {
+	return s.makePartitioned(name, 1, configs)
+}
+
+// makePartitioned creates all partitions at once. Clients wait for a topic that a broker does not know yet, but fail a
+// record for a partition that it does not know.
+func (s *suite) makePartitioned(name string, partitions int, configs map[string]*string) (string, error) {
 	topic := "go-" + s.name + "-" + name
-	if err := s.create(topic, 1, configs); err != nil {
+	if err := s.create(topic, partitions, configs); err != nil {
 		return "", fmt.Errorf("create %s: %w", topic, err)
 	}
 	return topic, soon("listed", true, func() (bool, error) { return s.listed(topic) })
@@ -177,17 +183,8 @@ type crowd struct {
 }
 
 func (s *suite) crowd(name string) (*crowd, error) {
-	topic, err := s.make(name, nil)
+	topic, err := s.makePartitioned(name, 4, nil)
 	if err != nil {
-		return nil, err
-	}
-	if err := s.grow(topic, 4); err != nil {
-		return nil, err
-	}
-	if err := soon("partitions", 4, func() (int, error) {
-		found, err := s.topics()
-		return len(found[topic]), err
-	}); err != nil {
 		return nil, err
 	}
 	to, err := s.producer(settings{acks: "idempotent"})

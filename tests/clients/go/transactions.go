@@ -11,14 +11,8 @@ import (
 )
 
 func (s *suite) transactions() error {
-	topic, err := s.make("transactions", nil)
+	topic, err := s.makePartitioned("transactions", 2, nil)
 	if err != nil {
-		return err
-	}
-	if err = first(s.grow(topic, 2), soon("partitions", 2, func() (int, error) {
-		found, err := s.topics()
-		return len(found[topic]), err
-	})); err != nil {
 		return err
 	}
 	old, err := s.transactional(topic)
