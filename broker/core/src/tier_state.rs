@@ -31,7 +31,7 @@ struct Known {
     leader_start: Option<(LeaderEpoch, Offset)>,
     /// Where the local log started when this process saw tiering being enabled.
     untiered_below: Offset,
-    /// The log start of the manifest that the cluster's metadata had when this leader began to load it.
+    /// The log start of the manifest that the cluster's metadata had at this replica's last assignment.
     recorded_start: Offset,
     status: TierStatus,
 }

@@ -320,6 +320,10 @@ impl Reconciler {
         if shared.is_deleted() != topic.is_deleted() || shared.topic_name() != topic.name {
             shared.set_topic(self.traffic_of(topic), topic.is_deleted());
         }
+        let tier = self.image.tiers().progress(partition);
+        if config.tiering.is_enabled() {
+            shared.tier().set_recorded_start(tier.unwrap_or_default().manifest.log_start);
+        }
         shared.tier().set_enabled(config.tiering.is_enabled());
         shared.set_restoring(config.is_restoring);
         let recorded = image.directory_of(self.state.node_id);
@@ -331,7 +335,6 @@ impl Reconciler {
             || self.state.directory_moves.remembered(partition).filter(|id| directories.is_working(*id));
         let directory = directories.place(partition, recorded.or_else(remembered));
         let topic_name = topic.name.clone();
-        let tier = self.image.tiers().progress(partition);
         let mirrored = self.image.mirrors().topic(topic.id);
         let cuts = mirrored.map(|it| it.cuts.of(partition.partition).to_vec()).unwrap_or_default();
         let racks = match config.min_insync_racks > 1 {

@@ -32,8 +32,6 @@ pub struct VerifiedManifest {
 /// Reads and verifies the newest manifest, and makes its records readable even if nothing can be written.
 pub async fn load(replica: &TieredReplica) -> Result<VerifiedManifest, TieringError> {
     let TieredReplica { state, remote, .. } = replica;
-    let last_known = state.image().tiers().progress(replica.handle.partition()).unwrap_or_default();
-    replica.tier().set_recorded_start(last_known.manifest.log_start);
     let verdict = identity::verdict(state, remote).await;
     let recorded = state.image().tiers().progress(replica.handle.partition());
     if recorded.is_some() {
