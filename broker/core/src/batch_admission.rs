@@ -10,7 +10,6 @@
 //! | `Gap` | the same, if that error was retriable | retry |
 //! | `Unknown` | the first attempt at a new leader, unless the client is [`ClientKind::Legacy`] | retry |
 //! | `Gap` | the first attempt at a new leader | retry |
-//! | `Gap` | the ISR is below its minimum, so a replica outside it may have the missing batches | retry |
 //! | `First`, `Unknown` | none | append |
 //! | `Gap` | none | `OUT_OF_ORDER_SEQUENCE_NUMBER` |
 //!
@@ -66,7 +65,7 @@ pub enum Verdict {
     },
     /// An earlier batch may be outstanding, so the producer has to retry all of its batches in order.
     Retry,
-    /// No retry of this batch can succeed.
+    /// The producer gets this error.
     Reject(ErrorCode),
 }
 
@@ -109,7 +108,7 @@ impl BatchSequence {
 
 /// How a batch reached this broker.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Attempt {
+pub struct BatchAttempt {
     /// Connections are numbered in the order of their opening.
     pub connection: u64,
     pub arrived_at: Instant,
@@ -123,8 +122,6 @@ pub struct Leader<'a> {
     pub partition: PartitionIndex,
     /// When it took over; `None` if the partition has had no other leader.
     pub took_over_at: Option<Instant>,
-    /// Whether its ISR is too small to acknowledge the batch. It may then lack records, and hand over to a replica that has them.
-    pub is_commit_blocked: bool,
     /// `producer.id.expiration.ms`.
     pub producer_expiration: Duration,
 }
@@ -177,7 +174,7 @@ enum CausedRetries {
 
 impl RefusedBatch {
     /// Counts an attempt of the next batch. Returns `None` if it shows that the client has given up this batch.
-    fn after_attempt(self, attempt: Attempt) -> Option<Self> {
+    fn after_attempt(self, attempt: BatchAttempt) -> Option<Self> {
         let retries = match self.retries {
             // It was still queued at the refusal, so the client may have sent both batches again.
             retries if attempt.arrived_at < self.at => retries,
@@ -214,7 +211,7 @@ impl BatchAdmission {
     pub fn decide(
         &mut self,
         position: Position,
-        attempt: Attempt,
+        attempt: BatchAttempt,
         leader: &Leader<'_>,
         now: Instant,
     ) -> Verdict {
@@ -229,7 +226,6 @@ impl BatchAdmission {
                 Verdict::Retry
             }
             Position::First(batch) | Position::Unknown(batch, _) => self.resume(batch, attempt, leader, now),
-            Position::Gap(_) if leader.is_commit_blocked => Verdict::Retry,
             Position::Gap(batch) => self.explain_gap(batch, attempt, leader, now),
         }
     }
@@ -239,7 +235,7 @@ impl BatchAdmission {
     fn resume(
         &mut self,
         batch: BatchSequence,
-        attempt: Attempt,
+        attempt: BatchAttempt,
         leader: &Leader<'_>,
         now: Instant,
     ) -> Verdict {
@@ -260,7 +256,7 @@ impl BatchAdmission {
     fn explain_gap(
         &mut self,
         batch: BatchSequence,
-        attempt: Attempt,
+        attempt: BatchAttempt,
         leader: &Leader<'_>,
         now: Instant,
     ) -> Verdict {
@@ -280,7 +276,7 @@ impl BatchAdmission {
     fn claim_previous_refusal(
         &mut self,
         batch: BatchSequence,
-        attempt: Attempt,
+        attempt: BatchAttempt,
         leader: &Leader<'_>,
         now: Instant,
     ) -> Option<RefusedBatch> {

@@ -7,7 +7,6 @@
 //! | `client legacy`, `client v2` | the [`ClientKind`], instead of `Pipelining` |
 //! | `marker [epoch=0]` | the producer's transaction ends |
 //! | `elect [takeover]` | this broker takes over from another one, or from another cluster |
-//! | `isr short`, `isr full` | the ISR falls below its minimum; it recovers |
 //! | `recreate`, `forget` | the topic is replaced; the log forgets the producer |
 //! | `compact` | compaction can have removed the producer's last batches |
 //! | `expiration SECONDS`, `wait SECONDS` | `producer.id.expiration.ms`; time passes |
@@ -95,7 +94,6 @@ impl Script {
             topic_name: TOPIC,
             partition: PARTITION,
             took_over_at: None,
-            is_commit_blocked: false,
             producer_expiration: Duration::from_secs(86_400),
         };
         Self {
@@ -114,7 +112,7 @@ impl Script {
             ["send", ..] => {
                 let queued = if words.contains(&"queued") { 2 * COMMAND_TIME } else { Duration::ZERO };
                 let connection = option(words, "connection").unwrap_or(1);
-                return self.send(batch(words), Attempt { connection, arrived_at: self.now - queued });
+                return self.send(batch(words), BatchAttempt { connection, arrived_at: self.now - queued });
             }
             ["refuse", _, name, ..] => {
                 let code =
@@ -141,7 +139,6 @@ impl Script {
                 self.leader.took_over_at = Some(self.now);
                 self.log.epoch = LeaderEpoch::FIRST_TAKEOVER;
             }
-            ["isr", size @ ("short" | "full")] => self.leader.is_commit_blocked = size == "short",
             ["recreate"] => {
                 self.leader = Leader { topic: TopicId::new(2), took_over_at: None, ..self.leader };
                 self.log = ScriptedLog::new();
@@ -157,7 +154,7 @@ impl Script {
         String::new()
     }
 
-    fn send(&mut self, batch: Batch, attempt: Attempt) -> String {
+    fn send(&mut self, batch: Batch, attempt: BatchAttempt) -> String {
         let check = self.log.producers.check_joined(batch.header(), Some(self.log.end));
         let position = Position::of(batch.header(), self.client, check, &self.log);
         let topic = TopicKey::Id(self.leader.topic);

@@ -14,7 +14,7 @@ use super::schedule_fence;
 use super::schema_ids::SchemaIdCheck;
 use super::validation::{self, InvalidBatch, RecordError};
 use super::{Caller, Operation, Resource, TopicRef, authorise, authorise_any_topic, may, target};
-use crate::batch_admission::{Attempt, BatchSequence, ClientKind, TopicKey};
+use crate::batch_admission::{BatchAttempt, BatchSequence, ClientKind, TopicKey};
 use crate::cluster_time::HoldReason;
 use crate::shard::command::{Acks, AppendOrigin, Command, Produce, ProduceAck, ProduceFailure};
 use crate::shard::handle::PartitionHandle;
@@ -312,7 +312,7 @@ async fn prepare(
     }
     handle.shared().traffic().topic().producers().record(caller, wall_ms);
     let timeout = if append.timeout.is_zero() { DEFAULT_TIMEOUT } else { append.timeout.min(MAX_TIMEOUT) };
-    let attempt = Attempt { connection: caller.connection, arrived_at: now };
+    let attempt = BatchAttempt { connection: caller.connection, arrived_at: now };
     let client = |joined_at| AppendOrigin::Client { joined_at, client: append.client, attempt };
     let (expected_epoch, origin) = match append.transaction {
         Some(Membership::Confirmed(end)) => (Some(end.epoch), client(Some(end.offset))),
@@ -392,7 +392,6 @@ mod tests {
                 topic_name: if topic.name == "t" { "" } else { topic.name },
                 partition: partition.partition,
                 took_over_at: None,
-                is_commit_blocked: false,
                 producer_expiration: Duration::MAX,
             };
             pending.record_refusal(&state, topic, partition.partition, Some(sequence(base)));
@@ -401,7 +400,7 @@ mod tests {
             assert_eq!(
                 state.batch_admission.locked().decide(
                     next,
-                    Attempt { connection: 0, arrived_at: now },
+                    BatchAttempt { connection: 0, arrived_at: now },
                     &leader,
                     now
                 ),

@@ -22,7 +22,7 @@ use vltava_partition::{
 };
 
 use super::shared::{PartitionShared, ReadStatus};
-use crate::batch_admission::{Attempt, ClientKind, RETRY_CODE};
+use crate::batch_admission::{BatchAttempt, ClientKind, RETRY_CODE};
 use crate::damage_tracker::Cause;
 use crate::replication_window::WindowPermit;
 use crate::wake_set::WakeSet;
@@ -36,7 +36,7 @@ pub enum AppendOrigin {
         /// producer's transaction. Required for the first batch of a transaction.
         joined_at: Option<Offset>,
         client: ClientKind,
-        attempt: Attempt,
+        attempt: BatchAttempt,
     },
     /// The group coordinator: the batch has offsets that are part of a producer's transaction.
     Groups {
@@ -54,7 +54,7 @@ pub enum AppendOrigin {
 impl AppendOrigin {
     /// A batch outside a transaction, from this broker or a current client.
     pub fn plain() -> Self {
-        let attempt = Attempt { connection: 0, arrived_at: Instant::now() };
+        let attempt = BatchAttempt { connection: 0, arrived_at: Instant::now() };
         Self::Client { joined_at: None, client: ClientKind::TransactionsV2, attempt }
     }
 }

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use vltava_commitlog::log::{ProducerCheck, ProducerState};
 use vltava_model::locking::MutexExt;
-use vltava_model::{LeaderEpoch, Offset, ProducerId};
+use vltava_model::{ErrorCode, LeaderEpoch, Level, Offset, ProducerId};
 
 use super::Host;
 use crate::batch_admission::{Leader, LogFacts, Position, Verdict};
@@ -20,12 +20,16 @@ impl Host {
         if let Position::Decided(verdict) = position {
             return verdict;
         }
+        // A lone leader may lack the earlier batches, and hand over to a replica that has them. A sequence error would be
+        // fatal to librdkafka.
+        if request.acks == Acks::All && self.machine.is_commit_blocked() {
+            return Verdict::Reject(ErrorCode::NotEnoughReplicas);
+        }
         let leader = Leader {
             topic: self.partition.topic,
             topic_name: &self.shared.topic_name(),
             partition: self.partition.partition,
             took_over_at: self.took_over_at,
-            is_commit_blocked: request.acks == Acks::All && self.machine.is_commit_blocked(),
             producer_expiration: turn.state.limits().producer_expiration,
         };
         turn.state.batch_admission.locked().decide(position, attempt, &leader, Instant::now())
@@ -37,7 +41,12 @@ impl Host {
             ReplicaRole::Following { .. } => true,
             ReplicaRole::Leading { epoch: before, .. } => before.next() < epoch,
             // A recreated topic continues the epochs of the deleted one, whose leaders its clients may still know.
-            ReplicaRole::Offline => epoch > LeaderEpoch::ZERO || self.log.log_end() > Offset::ZERO,
+            // At earlier levels, any new topic may be a recreated one.
+            ReplicaRole::Offline => {
+                epoch > LeaderEpoch::ZERO
+                    || self.log.log_end() > Offset::ZERO
+                    || self.assign.level < Level::RECREATED_TOPIC_EPOCHS
+            }
         };
         if has_predecessor {
             self.took_over_at = Some(Instant::now());

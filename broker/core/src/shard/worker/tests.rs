@@ -22,7 +22,7 @@ use vltava_commitlog::log::{Log, LogConfig, ScanMode};
 use vltava_metadata::{LogCut, PartitionImage};
 use vltava_model::batch::{Batch, BatchBuilder, Compression};
 use vltava_model::configs::{ClusterConfig, TopicConfig};
-use vltava_model::{BrokerEpoch, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId};
+use vltava_model::{BrokerEpoch, LeaderEpoch, Level, NodeId, PartitionEpoch, PartitionIndex, TopicId};
 use vltava_partition::{ReplicaIdentity, StreamNumber};
 use vltava_storage::{CrashMode, Fault, FaultPoint, MemoryStorage};
 
@@ -66,6 +66,7 @@ struct Follower {
     storage: MemoryStorage,
     worker: Worker,
     config: TopicConfig,
+    level: Level,
     cuts: Vec<LogCut>,
     /// The directory that the metadata name.
     recorded: Option<DirectoryId>,
@@ -100,6 +101,7 @@ impl Follower {
             storage,
             worker,
             config: TopicConfig { flush_messages, ..TopicConfig::default() },
+            level: Level::HIGHEST,
             cuts: Vec::new(),
             recorded: None,
             epoch: 0,
@@ -151,7 +153,7 @@ impl Follower {
             standbys: Vec::new(),
             config: Arc::new(self.config.clone()),
             cluster: ClusterConfig::default(),
-            level: vltava_model::Level::HIGHEST,
+            level: self.level,
             shared: shared.clone(),
             directory,
         }

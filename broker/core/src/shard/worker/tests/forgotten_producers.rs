@@ -66,9 +66,12 @@ fn a_forgotten_producer_continues_in_order_at_a_new_leader() {
     // This one has missed an epoch, in which another broker may have led.
     let mut returned = first_leader();
     returned.assign_led_by(ME, vec![ME], 2);
-    // The log of a recreated topic begins in a later epoch.
+    // The log of a recreated topic begins in a later epoch, but only from level 7.
     let recreated = alone();
-    for mut leader in [successor(), returned, recreated] {
+    let mut maybe_recreated = Follower::new(1);
+    maybe_recreated.level = Level::new(6).unwrap();
+    maybe_recreated.assign_led_by(ME, vec![ME], 0);
+    for mut leader in [successor(), returned, recreated, maybe_recreated] {
         assert_eq!(leader.pipeline([8, 9]), [RETRY; 2]);
         assert_eq!(leader.pipeline([9]), [RETRY], "it would overtake the first one");
         assert_eq!(leader.pipeline([8, 9, 8, 11, 11]), [Ok(0), Ok(1), Ok(0), RETRY, GAP]);
@@ -107,7 +110,10 @@ fn a_leader_below_the_minimum_isr_reports_no_gap() {
     leader.assign_led_by(ME, vec![ME], 0);
     assert_eq!(leader.pipeline([0, 2]), [Ok(0), GAP]);
     let gap = (numbered(Some(2)), AppendOrigin::plain());
-    assert_eq!(base_offset(&mut leader.send_with(Acks::All, None, [gap])[0]), RETRY);
+    assert_eq!(
+        base_offset(&mut leader.send_with(Acks::All, None, [gap])[0]),
+        Err(ErrorCode::NotEnoughReplicas)
+    );
 }
 
 #[test]

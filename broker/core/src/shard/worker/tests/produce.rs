@@ -6,7 +6,6 @@ use vltava_model::{ProducerEpoch, ProducerId, Sequence};
 use vltava_partition::Acks;
 
 use super::*;
-use crate::batch_admission::RETRY_CODE;
 use crate::shard::command::{ProduceAck, ProduceFailure};
 
 pub(super) type ResponseReceiver = Receiver<Result<ProduceAck, ProduceFailure>>;
@@ -137,7 +136,7 @@ fn below_the_minimum_isr_no_batch_gets_a_sequence_error() {
     for next in [0, 1] {
         let batches = [next, next + 1].map(|sequence| (numbered(Some(sequence)), AppendOrigin::plain()));
         let outcomes = Vec::from_iter(alone.send_with(Acks::All, None, batches).iter_mut().map(base_offset));
-        assert_eq!(outcomes, [Err(ErrorCode::NotEnoughReplicas), Err(RETRY_CODE)]);
+        assert_eq!(outcomes, [Err(ErrorCode::NotEnoughReplicas); 2]);
         alone.produce(&[Some(next)]);
     }
 }

@@ -7,7 +7,7 @@ use vltava_model::{ProducerEpoch, ProducerId, Sequence};
 
 use super::produce::{alone, base_offset};
 use super::*;
-use crate::batch_admission::{Attempt, ClientKind};
+use crate::batch_admission::{BatchAttempt, ClientKind};
 use crate::shard::command::{Acks, MarkerSpec};
 use crate::shard::shared::Isolation;
 
@@ -25,7 +25,7 @@ pub(super) fn part(epoch: u16, sequence: u32, joined_at: Option<u64>) -> (Batch,
         AppendOrigin::Client {
             joined_at: joined_at.map(Offset::new),
             client: ClientKind::Pipelining,
-            attempt: Attempt { connection: 0, arrived_at: std::time::Instant::now() },
+            attempt: BatchAttempt { connection: 0, arrived_at: std::time::Instant::now() },
         },
     )
 }
