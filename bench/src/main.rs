@@ -134,6 +134,7 @@ impl Replica {
             durable_end: log_end,
             last_epoch: None,
             recent_epochs: Default::default(),
+            defended_end: Offset::ZERO,
             first_batch: Offset::ZERO,
         }));
     }

@@ -193,6 +193,7 @@ impl TierState {
             **known = Known {
                 leader_start: known.leader_start,
                 untiered_below: known.untiered_below,
+                recorded_start: known.recorded_start,
                 ..Known::default()
             };
         }

@@ -62,6 +62,7 @@ pub struct FollowSpec {
     /// The leader epoch of the last local record.
     pub last_epoch: Option<LeaderEpoch>,
     pub recent_epochs: LeaderEpochs,
+    pub defended_end: Offset,
     pub directory: DirectoryId,
 }
 
@@ -413,6 +414,7 @@ fn follow(slot: u32, spec: &FollowSpec) -> Follow {
         leader_epoch: spec.epoch.get(),
         log_end_offset: spec.log_end.get(),
         recent_epochs: recent_epochs.collect(),
+        defended_end_offset: spec.defended_end.get(),
         last_fetched_epoch: spec.last_epoch.map(LeaderEpoch::get),
         synced_end_offset: spec.durable_end.get(),
         log_start_offset: spec.log_start.get(),

@@ -302,6 +302,7 @@ impl StreamReader {
             durable_end: Offset::new(follow.synced_end_offset),
             last_epoch: follow.last_fetched_epoch.map(LeaderEpoch::new),
             recent_epochs,
+            defended_end: Offset::new(follow.defended_end_offset),
             slot: follow.slot,
             wake: self.wake.clone(),
             reply,

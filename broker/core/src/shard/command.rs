@@ -134,6 +134,7 @@ pub struct Subscribe {
     pub durable_end: Offset,
     pub last_epoch: Option<LeaderEpoch>,
     pub recent_epochs: LeaderEpochs,
+    pub defended_end: Offset,
     /// The partition's number on its stream.
     pub slot: u32,
     /// Notified when there is something to send.

@@ -461,6 +461,7 @@ impl Host {
             durable_end: request.durable_end,
             last_epoch: request.last_epoch,
             recent_epochs: request.recent_epochs.clone(),
+            defended_end: request.defended_end,
             first_batch: self.first_batch(request.log_end),
         });
         self.pending_requests.insert(token, PendingRequest::Subscribe(Box::new(request)));

@@ -166,6 +166,8 @@ pub enum Effect {
         last_epoch: Option<LeaderEpoch>,
         /// See [`crate::FollowerSubscribe::recent_epochs`].
         recent_epochs: LeaderEpochs,
+        /// See [`crate::FollowerSubscribe::defended_end`].
+        defended_end: Offset,
     },
     /// Stop following.
     Unsubscribe { leader: NodeId },

@@ -247,6 +247,8 @@ pub struct FollowerSubscribe {
     /// The follower's newest epochs, by which the leader recognises a log that extends its own. Empty if the follower
     /// must not take over.
     pub recent_epochs: LeaderEpochs,
+    /// The follower halts instead of truncating below this offset, because those records were committed.
+    pub defended_end: Offset,
     /// The base offset of the first batch in the leader's log: its log start, or lower if records were
     /// deleted up to the middle of that batch. No other log can begin inside it.
     pub first_batch: Offset,

@@ -137,6 +137,8 @@ impl Follower {
         };
         // An operator who releases a replica has chosen the leader's log.
         let recent_epochs = if self.is_released { LeaderEpochs::new() } else { newest(ctx.log.epochs()) };
+        let defended_end =
+            if self.tolerates_loss(ctx) { Offset::ZERO } else { ctx.log.confirmed_watermark() };
         ctx.emit(Effect::Subscribe {
             leader: self.leader,
             leader_epoch: self.epoch,
@@ -145,6 +147,7 @@ impl Follower {
             durable_end: offsets.durable_end,
             last_epoch,
             recent_epochs,
+            defended_end,
         });
     }
 
@@ -360,6 +363,14 @@ impl Follower {
 
     /// Committed records are truncated only after an unclean election, on an operator's request, or if the topic's
     /// settings never promised them to survive.
+    fn tolerates_loss(&self, ctx: &Context) -> bool {
+        ctx.settings.durability == Durability::Relaxed
+            || ctx.settings.unclean_election == UncleanElection::Allowed
+            || ctx.assignment.state.recovery == LeaderRecovery::Recovering
+            || ctx.assignment.state.unclean_epoch.is_some_and(|epoch| !ctx.log.has_matched_since(epoch))
+            || self.is_released
+    }
+
     fn may_truncate(&mut self, ctx: &mut Context, to: Offset) -> bool {
         let offsets = ctx.log.offsets();
         let high_watermark = ctx.log.confirmed_watermark();
@@ -367,11 +378,7 @@ impl Follower {
         if to >= high_watermark || offsets.log_start == offsets.log_end {
             return true;
         }
-        let is_tolerated = ctx.settings.durability == Durability::Relaxed
-            || ctx.settings.unclean_election == UncleanElection::Allowed
-            || ctx.assignment.state.recovery == LeaderRecovery::Recovering
-            || ctx.assignment.state.unclean_epoch.is_some_and(|epoch| !ctx.log.has_matched_since(epoch))
-            || self.is_released;
+        let is_tolerated = self.tolerates_loss(ctx);
         let verdict = if is_tolerated { DivergenceAction::GivenUp } else { DivergenceAction::Kept };
         let leader = self.leader;
         let leader_epoch = self.epoch;

@@ -49,7 +49,7 @@ impl Leader {
         ctx: &mut Context,
         request: &FollowerSubscribe,
     ) -> Option<SubscribeReply> {
-        if !self.may_hand_over(ctx, request) || !extends_log(ctx, request) {
+        if !self.may_hand_over(ctx, request) || !extends_log(ctx, request) || must_refute(ctx, request) {
             return None;
         }
         let offsets = *ctx.log.offsets();
@@ -84,9 +84,20 @@ impl Leader {
 /// Whether the follower's log has all of this log's records or has deleted them, and has more.
 fn extends_log(ctx: &Context, request: &FollowerSubscribe) -> bool {
     let end = ctx.log.offsets().log_end;
+    let last = Offset::new(end.get().saturating_sub(1));
+    let last_epoch = ctx.log.epochs().epoch_of(last).filter(|_| last < end);
     // Two logs with a record of the same epoch at the same offset are equal up to there.
-    let shares_last_record = end.get().checked_sub(1).map(Offset::new).is_some_and(|last| {
-        ctx.log.epochs().epoch_of(last).is_some_and(|own| request.recent_epochs.epoch_of(last) == Some(own))
-    });
-    request.log_end > end && (shares_last_record || request.log_start >= end)
+    let shares_last_record = last_epoch.is_some() && request.recent_epochs.epoch_of(last) == last_epoch;
+    // A log with only older epochs has deleted other records at those offsets.
+    let has_deleted_all = request.log_start >= end && request.recent_epochs.latest() >= last_epoch;
+    request.log_end > end && (shares_last_record || has_deleted_all)
+}
+
+/// A follower that proves this log to be damaged cannot derive its eligibility from it. Unless it is eligible itself, it
+/// halts, and the controller waits for a replica that is. The controller deposes only a leader that is alone in the ISR.
+fn must_refute(ctx: &Context, request: &FollowerSubscribe) -> bool {
+    let state = &ctx.assignment.state;
+    request.defended_end > ctx.log.offsets().log_end
+        && !state.elr.contains(&request.follower.node)
+        && state.isr.len() == 1
 }

@@ -100,6 +100,7 @@ impl Host {
                 durable_end,
                 last_epoch,
                 recent_epochs,
+                defended_end,
             } => {
                 let spec = FollowSpec {
                     partition: self.partition,
@@ -110,6 +111,7 @@ impl Host {
                     durable_end,
                     last_epoch,
                     recent_epochs,
+                    defended_end,
                     directory: self.directory,
                 };
                 self.follow(turn, leader, spec);

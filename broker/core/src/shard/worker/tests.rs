@@ -406,6 +406,7 @@ fn a_follower_that_subscribes_on_another_stream_is_told_that_the_subscription_be
             durable_end: Offset::ZERO,
             last_epoch: None,
             recent_epochs: Default::default(),
+            defended_end: Offset::ZERO,
             slot: 7,
             wake: wakes[stream as usize].clone(),
             reply,
@@ -454,5 +455,7 @@ fn a_leader_without_its_manifest_does_not_take_expired_records_for_the_log_start
     leader.shared.tier().set_enabled(true);
     assert_eq!(leader.shared.known_log_start(), Some(Offset::ZERO));
     leader.shared.tier().set_recorded_start(Offset::new(7));
+    // The task of the replica's former role ends after the assignment.
+    leader.shared.tier().forget();
     assert_eq!(leader.shared.known_log_start(), None);
 }

@@ -25,6 +25,7 @@ fn request(harness: &mut Harness, id: u32, known: &[(u32, u64)], log_end: u64) -
         durable_end: at(log_end),
         last_epoch: recent_epochs.latest(),
         recent_epochs,
+        defended_end: at(0),
         first_batch: harness.machine.offsets().log_start,
     }
 }
@@ -60,6 +61,44 @@ fn only_a_log_that_extends_the_leaders_takes_over() {
     assert!(!takes_over(&[(3, 0)], 10));
     assert!(!takes_over(&[(3, 0), (4, 9)], 20));
     assert!(!takes_over(&[(2, 0)], 20));
+    assert!(!takes_over(&[(2, 15)], 20), "it has never had the leader's last records");
+}
+
+#[test]
+fn a_follower_that_proves_a_loss_takes_over_only_if_it_is_eligible_or_cannot_refute_the_leader() {
+    let takes_over = |defended_end, elr: &[u32], isr: &[u32]| {
+        let mut harness = lone_leader(2, |_| ());
+        let elr = elr.iter().map(|id| node(*id)).collect();
+        harness.step(assigned(PartitionState { elr, ..state(Some(1), 5, 2, isr) }));
+        let request = request(&mut harness, 2, &[(3, 0)], 20);
+        let request = FollowerSubscribe { defended_end: at(defended_end), ..request };
+        is_handing_over(harness.send_subscription(request).0)
+    };
+    assert!(takes_over(10, &[3], &[1]));
+    assert!(!takes_over(11, &[3], &[1]));
+    assert!(!takes_over(11, &[], &[1]));
+    assert!(takes_over(11, &[2], &[1]));
+    assert!(takes_over(11, &[], &[1, 3]));
+}
+
+#[test]
+fn a_follower_defends_its_high_watermark_unless_it_may_be_lost() {
+    let defended = |unclean_epoch| {
+        let log = LocalLog {
+            log_start: at(0),
+            log_end: at(10),
+            durable_end: at(10),
+            high_watermark: at(6),
+            epochs: epochs(&[(3, 0)]),
+        };
+        let mut follower = Harness::on(log, PartitionSettings::new(2, LAG, Durability::Synced));
+        let effects = follower.step(assigned(PartitionState { unclean_epoch, ..state(Some(2), 5, 1, &[2]) }));
+        effects.iter().find_map(|effect| match effect {
+            Effect::Subscribe { defended_end, .. } => Some(*defended_end),
+            _ => None,
+        })
+    };
+    assert_eq!([None, Some(epoch(5))].map(defended), [Some(at(6)), Some(at(0))]);
 }
 
 #[test]

@@ -146,6 +146,7 @@ impl Harness {
             durable_end: at(log_end),
             last_epoch: last.map(epoch),
             recent_epochs: LeaderEpochs::new(),
+            defended_end: at(0),
             first_batch: self.first_batch.unwrap_or(self.machine.offsets().log_start),
         };
         self.send_subscription(request)

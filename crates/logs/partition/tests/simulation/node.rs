@@ -275,6 +275,7 @@ impl World {
                 durable_end,
                 last_epoch,
                 recent_epochs,
+                defended_end,
             } => {
                 let token = RequestToken::new(0);
                 let follower = identity;
@@ -290,6 +291,7 @@ impl World {
                     durable_end,
                     last_epoch,
                     recent_epochs,
+                    defended_end,
                     // This simulation never deletes up to the middle of a batch.
                     first_batch: Offset::MAX,
                 };

@@ -253,6 +253,7 @@ impl Leader {
             durable_end: Offset::new(3),
             last_epoch: Some(LeaderEpoch::new(1)),
             recent_epochs: Default::default(),
+            defended_end: Offset::ZERO,
             slot: Self::SLOT,
             wake: wake.clone(),
             reply,

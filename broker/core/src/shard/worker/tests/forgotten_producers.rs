@@ -38,6 +38,7 @@ impl Follower {
             durable_end: offset,
             last_epoch: None,
             recent_epochs: Default::default(),
+            defended_end: Offset::ZERO,
             slot: 7,
             wake: Arc::default(),
             reply,

@@ -27,6 +27,7 @@ fn progress_commits_records_without_a_turn_but_overtakes_nothing() {
         durable_end: Offset::ZERO,
         last_epoch: None,
         recent_epochs: Default::default(),
+        defended_end: Offset::ZERO,
         slot: 7,
         wake: Arc::default(),
         reply,
