@@ -42,6 +42,14 @@ struct StoredReplica {
     view: ReplicaState,
 }
 
+/// A follower has halted under a leader that lacked committed records.
+#[derive(PartialEq, Eq)]
+struct Refutation {
+    process: ProcessId,
+    partition: TopicPartition,
+    epoch: LeaderEpoch,
+}
+
 pub struct Replicas {
     client_watermarks: ClientWatermarks,
     stored: BTreeMap<(NodeId, TopicPartition), StoredReplica>,
@@ -53,6 +61,7 @@ pub struct Replicas {
     exposed: BTreeMap<TopicPartition, (Offset, LeaderEpoch)>,
     /// The base offsets of the batches with which leaders' logs have begun.
     first_batches: BTreeSet<(TopicPartition, Offset)>,
+    refutations: Vec<Refutation>,
     pub reported_ends: ReportedEnds,
 }
 
@@ -80,6 +89,7 @@ impl Replicas {
             lost: BTreeMap::new(),
             exposed: BTreeMap::new(),
             first_batches: BTreeSet::new(),
+            refutations: Vec::new(),
             reported_ends: ReportedEnds::default(),
         }
     }
@@ -178,9 +188,7 @@ impl Replicas {
         partitions: &mut Partitions,
     ) -> CheckResult {
         let node = broker.node_id;
-        if broker.metrics.alarms.get() > 0 {
-            return Err(format!("agreement: broker {node} met a contradiction between replicas"));
-        }
+        self.check_alarms(process, broker)?;
         let hosted = broker.partitions();
         self.note_reopened(node, &hosted);
         for handle in hosted.values() {
@@ -247,6 +255,28 @@ impl Replicas {
             self.check_replica(&observation)?;
         }
         Ok(())
+    }
+
+    /// The only legal alarm is that of a follower which has halted because its leader lacks committed records.
+    fn check_alarms(&mut self, process: ProcessId, broker: &BrokerState) -> CheckResult {
+        let alarms = broker.metrics.alarms.get();
+        if alarms == 0 {
+            return Ok(());
+        }
+        let image = broker.image();
+        for partition in broker.halted.current(&image) {
+            let Some(state) = image.partition(partition) else { continue };
+            let refutation = Refutation { process, partition, epoch: state.leader_epoch };
+            if state.leader.is_some_and(|leader| !self.has_all_committed(leader, partition))
+                && !self.refutations.contains(&refutation)
+            {
+                self.refutations.push(refutation);
+            }
+        }
+        match alarms > self.refutations.iter().filter(|it| it.process == process).count() as u64 {
+            true => Err(format!("agreement: broker {} met a contradiction between replicas", broker.node_id)),
+            false => Ok(()),
+        }
     }
 
     /// A deleted replica may return to the same process: its offsets then do not continue the earlier ones.
