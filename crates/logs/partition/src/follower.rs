@@ -288,10 +288,10 @@ impl Follower {
             Some(known) => known.end,
             None => offsets.log_start.min(end),
         };
-        if to < offsets.log_start {
-            self.reset_log(ctx, to);
-        } else {
+        if to >= offsets.log_start {
             self.truncate(ctx, to);
+        } else if self.may_truncate(ctx, to) {
+            self.reset_log(ctx, to);
         }
     }
 
@@ -304,11 +304,15 @@ impl Follower {
     ) {
         // A log start beyond this log's end only means that the leader deleted records that were not copied
         // yet, which may also happen in the middle of an epoch.
-        let is_ahead = log_start > ctx.log.offsets().log_end;
+        let offsets = *ctx.log.offsets();
+        let is_ahead = log_start > offsets.log_end;
         let is_subscribing =
             subscribed_epoch == self.epoch && matches!(self.phase, SubscriptionState::Subscribing { .. });
         if self.is_awaiting_comparison(subscribed_epoch) || (is_subscribing && is_ahead) {
-            self.reset_log(ctx, log_start);
+            // An empty log has no record to lose, and may have to begin with the leader's whole first batch.
+            if offsets.log_start == offsets.log_end || self.may_truncate(ctx, log_start) {
+                self.reset_log(ctx, log_start);
+            }
         } else {
             self.on_late_refusal(ctx, subscribed_epoch);
         }
@@ -354,11 +358,9 @@ impl Follower {
     }
 
     fn reset_log(&mut self, ctx: &mut Context, offset: Offset) {
-        if self.may_truncate(ctx, offset) {
-            ctx.log.start_at(offset);
-            ctx.emit(Effect::StartAt { offset });
-            self.subscribe(ctx);
-        }
+        ctx.log.start_at(offset);
+        ctx.emit(Effect::StartAt { offset });
+        self.subscribe(ctx);
     }
 
     /// Committed records are truncated only after an unclean election, on an operator's request, or if the topic's
@@ -372,10 +374,8 @@ impl Follower {
     }
 
     fn may_truncate(&mut self, ctx: &mut Context, to: Offset) -> bool {
-        let offsets = ctx.log.offsets();
         let high_watermark = ctx.log.confirmed_watermark();
-        // An empty log has no record to lose.
-        if to >= high_watermark || offsets.log_start == offsets.log_end {
+        if to >= high_watermark {
             return true;
         }
         let is_tolerated = self.tolerates_loss(ctx);

@@ -82,6 +82,43 @@ fn a_follower_that_proves_a_loss_takes_over_only_if_it_is_eligible_or_cannot_ref
 }
 
 #[test]
+fn an_empty_follower_halts_only_if_its_log_start_is_beyond_the_leaders_end() {
+    let halts = |start, known: &[(u32, u64)]| {
+        let mut leader = lone_leader(2, |state| state.elr = vec![node(3)]);
+        let recent_epochs = epochs(known);
+        let request = FollowerSubscribe {
+            last_epoch: recent_epochs.latest(),
+            recent_epochs,
+            defended_end: at(start),
+            ..request(&mut leader, 2, &[(3, start)], start)
+        };
+        let leader_epoch = epoch(5);
+        let response = match leader.send_subscription(request).0 {
+            SubscribeReply::Diverging { epoch, end } => Event::LeaderDiverging { leader_epoch, epoch, end },
+            SubscribeReply::StartAt(log_start) => Event::LeaderStartAt { leader_epoch, log_start },
+            reply => panic!("{reply:?}"),
+        };
+        let log = LocalLog {
+            log_start: at(start),
+            log_end: at(start),
+            durable_end: at(start),
+            high_watermark: at(start),
+            epochs: epochs(known),
+        };
+        let mut follower = Harness::on(log, PartitionSettings::new(2, LAG, Durability::Synced));
+        follower.step(assigned(state(Some(2), 5, 1, &[2])));
+        let effects = follower.step(response);
+        let is_halted = effects.iter().any(|effect| matches!(effect, Effect::Suspend { .. }));
+        assert_eq!(follower.machine.offsets().log_start, at(if is_halted { start } else { 0 }));
+        is_halted
+    };
+    assert!(halts(20, &[(3, 20)]));
+    assert!(halts(20, &[(2, 20)]));
+    assert!(halts(20, &[]));
+    assert!(!halts(8, &[(2, 8)]));
+}
+
+#[test]
 fn a_follower_defends_its_high_watermark_unless_it_may_be_lost() {
     let defended = |unclean_epoch| {
         let log = LocalLog {
