@@ -14,6 +14,8 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(50);
 
 pub struct CopiedLog {
     pub offsets: Range<u64>,
+    /// The epoch of the leader that has reported the offsets.
+    pub(crate) leader_epoch: u32,
     pub(crate) records: Records,
 }
 
@@ -29,11 +31,11 @@ pub async fn read_log(
     isolation: Isolation,
 ) -> Result<CopiedLog, ClientError> {
     let described = admin.describe_topics(vec![topic.to_owned()]).await?;
-    let offsets = described
-        .first()
-        .and_then(|topic| topic.partitions.get(partition as usize))
-        .and_then(|found| Some(found.log_start_offset?..found.high_watermark?));
-    let offsets = offsets.ok_or_else(|| {
+    let offsets =
+        described.first().and_then(|topic| topic.partitions.get(partition as usize)).and_then(|found| {
+            Some((found.log_start_offset?..found.high_watermark?, found.metadata.as_ref()?.leader_epoch))
+        });
+    let (offsets, leader_epoch) = offsets.ok_or_else(|| {
         ClientError::new(ErrorCode::LeaderNotAvailable, format!("{topic} reports no offsets"))
     })?;
     let mut consumer =
@@ -53,7 +55,7 @@ pub async fn read_log(
         }
     }
     records.retain(|offset, _| offsets.contains(offset));
-    Ok(CopiedLog { offsets, records })
+    Ok(CopiedLog { offsets, leader_epoch, records })
 }
 
 impl ModelLog {

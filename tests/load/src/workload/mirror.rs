@@ -35,6 +35,8 @@ const TOPICS: [&str; 6] = [PROMOTED, FAILED_OVER, COMPACTED, EXPIRING, TRUNCATED
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// Longer than a broker takes to notice that it has been fenced.
+const DEPOSITION_DELAY: Duration = Duration::from_secs(3);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 struct MirrorWorkload {
@@ -164,6 +166,15 @@ impl MirrorWorkload {
         status.and_then(|status| status.record).ok_or_else(|| not_yet(format!("{topic} is not mirrored")))
     }
 
+    /// Fails if a leader has been replaced: one that is cut off reports its old log end until it notices that.
+    async fn confirm_leader(&self, topic: &str, leader_epoch: u32) -> Result<(), ClientError> {
+        sleep(DEPOSITION_DELAY).await;
+        match Box::pin(read_copy(&self.admin, topic, 0)).await?.leader_epoch > leader_epoch {
+            true => Err(not_yet(format!("its leader of epoch {leader_epoch} may have reported a stale end"))),
+            false => Ok(()),
+        }
+    }
+
     /// Reports violations. Fails if the copy cannot be read, or has yet to catch up.
     async fn check_topic(&self, topic: &str, must_be_complete: bool) -> Result<(), ClientError> {
         let record = self.state_of(topic).await?;
@@ -182,6 +193,7 @@ impl MirrorWorkload {
         };
         let end = copy.offsets.end;
         if committed > Some(end) {
+            self.confirm_leader(topic, copy.leader_epoch).await?;
             self.run.report(format!("{topic} ends at {end}, and its mirrored group is at {committed:?}"));
         }
         if record.state() == MirrorState::Promoted && record.ends != [end] {
