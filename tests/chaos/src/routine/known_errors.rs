@@ -171,7 +171,11 @@ const KNOWN_ERRORS: &[KnownError] = &[
         libraries: &[Rust, Pubsub],
         workloads: &[Producer, Transactional],
         occasion: During(Recreate),
-        texts: &["was deleted and re-created", "the token belongs to another topic"],
+        texts: &[
+            "was deleted and re-created",
+            "was deleted or recreated while a transaction wrote to it",
+            "the token belongs to another topic",
+        ],
         reason: "like franz-go, it tells the application that its topic was recreated",
     },
     KnownError {
