@@ -239,10 +239,15 @@ fn has_caught_up(damage: &DamageTracker, machine: &Machine, node: NodeId) -> boo
     let Some(broker) = &handles.broker else { return false };
     let registered =
         image.broker(node).is_some_and(|known| known.incarnation == broker.registration.incarnation);
+    // A replica that failed to open stays in the ISR until the controller has heard of that.
+    let is_open =
+        |partition| broker.partitions().get(&partition).is_some_and(|it| it.shared().reader().is_some());
     registered
-        && image.stored_partitions().all(|(_, known)| {
+        && image.stored_partitions().all(|(partition, known)| {
             let is_in_place = |replica| known.isr.contains(replica) || known.adding.contains(replica);
-            known.leader.is_some() && known.replicas.iter().all(is_in_place)
+            known.leader.is_some()
+                && known.replicas.iter().all(is_in_place)
+                && (!known.isr.contains(&node) || is_open(partition))
         })
 }
 
