@@ -250,7 +250,13 @@ impl MirrorWorkload {
             (MirrorState::Paused, _) => self.admin.resume_mirror(request(topic, Vec::new())).await?,
             (_, FAILED_OVER) => self.admin.fail_over_mirror(request(topic, Vec::new())).await?,
             (MirrorState::Following | MirrorState::Stopped, PROMOTED) => {
-                self.admin.promote_mirror(request(topic, vec![source_end])).await?
+                match self.admin.promote_mirror(request(topic, vec![source_end])).await {
+                    // The operator's last request can take effect after the operator has stopped.
+                    Err(_) if self.state_of(topic).await?.state() == MirrorState::Paused => {
+                        return Err(not_yet("it was paused meanwhile".to_owned()));
+                    }
+                    promoted => promoted?,
+                }
             }
             _ => return self.check_topic(topic, true).await.map(|()| state),
         };
