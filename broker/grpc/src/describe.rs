@@ -114,6 +114,7 @@ async fn offsets<'a>(
             if leader != state.node_id {
                 by_leader.entry(leader).or_default().push(index);
             } else if let Some(handle) = state.partition(topic.topic_partition(index))
+                && !handle.shared().is_isolated()
                 && !has_stale_watermark(handle.shared())
             {
                 let shared = handle.shared();
