@@ -57,6 +57,8 @@ pub(super) enum Harness {
     FollowerReads,
     /// A leader's responses to repeated and delayed transaction markers.
     MarkerFencing,
+    /// A lone leader's responses while it hands over to a longer log.
+    Handover,
 }
 
 /// How a harness is run.
@@ -252,6 +254,10 @@ impl Harness {
                 ("fencing of markers", "core", "vltava_broker_core"),
                 &["shard::worker::tests::transactions::a_delayed_marker_does_not_end_the_next_transaction"],
             ),
+            Self::Handover => unit_tests(
+                ("handover", "partition", "vltava_partition"),
+                &["tests::handover::a_leader_keeps_its_log_unchanged_until_the_proposal_is_decided"],
+            ),
             Self::ScheduleStates => unit_tests(
                 ("states of schedules", "services", "vltava_broker_services"),
                 &["schedules::state_host::tests::only_the_last_load_stores_and_only_forwards"],
@@ -299,8 +305,8 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         | SeededBug::NeverProposesAgain
         | SeededBug::AcksBeforeSync
         | SeededBug::AcksBeforeReplication
-        | SeededBug::AppendsDuringHandover
         | SeededBug::TrustsSyncsOfCutRecords => &[Harness::Partition],
+        SeededBug::AppendsDuringHandover => &[Harness::Handover],
         SeededBug::AcksJournalBeforeSync => &[Harness::Cluster, Harness::DirectoryCrashes],
         SeededBug::ForgetsNewNames
         | SeededBug::WritesFrameBeforeSegmentSync

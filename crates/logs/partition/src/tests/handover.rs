@@ -147,6 +147,7 @@ fn a_leader_that_lost_the_first_records_of_its_log_hands_over() {
 
 #[test]
 fn a_leader_keeps_its_log_unchanged_until_the_proposal_is_decided() {
+    vltava_model::seeded::plant(std::env::var(vltava_model::seeded::VARIABLE).ok().as_deref()).unwrap();
     let mut harness = lone_leader(1, |_| ());
     let (proposal, _) = proposed(&offer(&mut harness, &[(3, 0)], 20).1).unwrap();
     let token = harness.token();
