@@ -5,18 +5,17 @@ use std::sync::Arc;
 
 use tokio::task::JoinSet;
 use vltava_broker_core::admission::AdmissionPhase;
-use vltava_broker_core::requests::offsets::has_stale_watermark;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
 use vltava_broker_core::state::BrokerState;
-use vltava_broker_services::tiering;
 use vltava_metadata::{ConfigTarget, DamagedReplica, Image, TopicImage};
-use vltava_model::{NodeId, Offset, PartitionIndex, Refusal, TopicPartition};
+use vltava_model::{NodeId, PartitionIndex, Refusal, TopicPartition};
 use vltava_proto::v1::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeTopicsRequest, DescribeTopicsResponse,
     OffsetQuery, PartitionDescription, RemoteLog, TopicDescription, offset_query,
 };
 
 use super::metadata;
+use super::offsets::ask_leader;
 
 /// Of the partitions whose leaders responded.
 type LogBounds = BTreeMap<TopicPartition, Bounds>;
@@ -55,7 +54,7 @@ pub async fn topics(
     };
     let offsets = match without_offsets {
         true => LogBounds::new(),
-        false => offsets(state, selected.iter().flatten()).await,
+        false => offsets(state, caller, selected.iter().flatten()).await,
     };
     let describe = |topic: Result<Arc<TopicImage>, (String, Refusal)>| match topic {
         Ok(topic) => {
@@ -103,6 +102,7 @@ fn partitions(topic: &TopicImage, offsets: &LogBounds) -> Vec<PartitionDescripti
 /// Asks each leader once per topic, all concurrently.
 async fn offsets<'a>(
     state: &Arc<BrokerState>,
+    caller: &Caller,
     topics: impl Iterator<Item = &'a Arc<TopicImage>>,
 ) -> LogBounds {
     let mut known = LogBounds::new();
@@ -110,26 +110,13 @@ async fn offsets<'a>(
     for topic in topics {
         let mut by_leader: BTreeMap<NodeId, Vec<PartitionIndex>> = BTreeMap::new();
         for (index, partition) in topic.partitions() {
-            let Some(leader) = partition.leader else { continue };
-            if leader != state.node_id {
+            if let Some(leader) = partition.leader {
                 by_leader.entry(leader).or_default().push(index);
-            } else if let Some(handle) = state.partition(topic.topic_partition(index))
-                && !handle.shared().is_isolated()
-                && !has_stale_watermark(handle.shared())
-            {
-                let shared = handle.shared();
-                let offsets = Bounds {
-                    log_start: shared.known_log_start().map(Offset::get),
-                    high_watermark: shared.high_watermark().get(),
-                    remote_log: tiering::status::remote_log(state, shared),
-                };
-                known.insert(topic.topic_partition(index), offsets);
             }
         }
         for (leader, indexes) in by_leader {
-            let state = state.clone();
-            let topic = topic.clone();
-            tasks.spawn(async move { remote_offsets(&state, leader, &topic, &indexes).await });
+            let (state, caller, topic) = (state.clone(), caller.clone(), topic.clone());
+            tasks.spawn(async move { bounds_at(&state, &caller, leader, &topic, &indexes).await });
         }
     }
     while let Some(result) = tasks.join_next().await {
@@ -140,15 +127,16 @@ async fn offsets<'a>(
     known
 }
 
-async fn remote_offsets(
+async fn bounds_at(
     state: &BrokerState,
+    caller: &Caller,
     leader: NodeId,
     topic: &TopicImage,
     indexes: &[PartitionIndex],
 ) -> Option<LogBounds> {
     let earliest = indexes.iter().map(|index| offset_query(index, offset_query::At::Earliest(true)));
     let latest = indexes.iter().map(|index| offset_query(index, offset_query::At::Latest(true)));
-    let results = state.peers.list_offsets(leader, topic, earliest.chain(latest).collect()).await.ok()?;
+    let results = ask_leader(state, caller, leader, topic, earliest.chain(latest).collect()).await.ok()?;
     let (earliest, latest) = results.split_at_checked(indexes.len())?;
     let pairs = earliest.iter().zip(latest).filter_map(|(earliest, latest)| {
         let key = topic.topic_partition(PartitionIndex::new(earliest.partition));

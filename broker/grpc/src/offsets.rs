@@ -5,7 +5,8 @@ use vltava_broker_core::requests::read::Isolation;
 use vltava_broker_core::requests::{Caller, Operation, TopicRef, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::tiering;
-use vltava_model::{LeaderEpoch, Offset, PartitionIndex, Refusal};
+use vltava_metadata::TopicImage;
+use vltava_model::{LeaderEpoch, NodeId, Offset, PartitionIndex, Refusal};
 use vltava_proto::v1::{
     DeleteRecordsRequest, DeleteRecordsResponse, ListOffsetsRequest, ListOffsetsResponse, OffsetAnswer,
     OffsetQuery, offset_query,
@@ -31,6 +32,23 @@ pub async fn list(state: &BrokerState, caller: &Caller, request: ListOffsetsRequ
         partitions.push(OffsetAnswer { partition: query.partition, ..result });
     }
     ListOffsetsResponse { partitions }
+}
+
+/// Sends the queries to `leader`, which may be this broker.
+pub async fn ask_leader(
+    state: &BrokerState,
+    caller: &Caller,
+    leader: NodeId,
+    topic: &TopicImage,
+    partitions: Vec<OffsetQuery>,
+) -> Result<Vec<OffsetAnswer>, Refusal> {
+    if leader != state.node_id {
+        return state.peers.list_offsets(leader, topic, partitions).await;
+    }
+    let topic_id = topic.id.to_wire();
+    let request =
+        ListOffsetsRequest { topic: topic.name.to_string(), partitions, topic_id, ..Default::default() };
+    Ok(list(state, caller, request).await.partitions)
 }
 
 async fn find_offset(

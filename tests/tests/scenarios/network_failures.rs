@@ -12,6 +12,7 @@ use vltava_model::ErrorCode;
 use vltava_proto::pubsub::pub_sub_client::PubSubClient;
 use vltava_proto::pubsub::subscribe_request::Action;
 use vltava_proto::pubsub::{Join, SubscribeRequest};
+use vltava_proto::v1::admin_client::AdminClient;
 use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::{self, Acks, FetchRequest, ProduceRequest};
 use vltava_tests::fixtures::api::{Api, append};
@@ -159,6 +160,23 @@ fn an_isolated_zone_sends_its_clients_away_and_keeps_serving_single_replicas() {
     cluster.wait_ready();
     wait_writable(&cluster, 2);
     cluster.assert_healthy();
+}
+
+#[test]
+fn a_broker_on_the_larger_side_describes_no_offsets_of_a_partition_that_may_have_another_leader() {
+    let cluster = start(5, Network::Wires, "");
+    wait_writable(&cluster, 2);
+    let api = Api::new(cluster.node(2).grpc_listens);
+    let high_watermarks = || {
+        let request =
+            v1::DescribeTopicsRequest { names: vec![TOPIC.into(), SINGLE.into()], ..Default::default() };
+        let topics = api.call(AdminClient::new(api.channel()).describe_topics(request)).unwrap().topics;
+        topics.iter().map(|topic| topic.partitions[0].high_watermark.is_some()).collect::<Vec<_>>()
+    };
+    assert_eq!(high_watermarks(), [true, true]);
+    cluster.wires().separate(&[2, 5, 6], &[1, 3, 4]);
+    assert_eq!(write(&cluster, 2, TOPIC, Acks::All), NOT_LEADER);
+    assert_eq!(high_watermarks(), [false, true]);
 }
 
 #[test]

@@ -19,8 +19,7 @@ use vltava_proto::v1::new_group_offset::To;
 use vltava_proto::v1::offset_query::At;
 use vltava_proto::v1::{
     AlterGroupOffsetsRequest, AlterGroupOffsetsResponse, AlteredGroupOffset, DeleteGroupOffsetsRequest,
-    DeleteGroupOffsetsResponse, DeletedGroupOffset, ListOffsetsRequest, NamedPartition, NewGroupOffset,
-    OffsetAnswer, OffsetQuery,
+    DeleteGroupOffsetsResponse, DeletedGroupOffset, NamedPartition, NewGroupOffset, OffsetQuery,
 };
 
 use super::{query_existing, saved_states, unknown};
@@ -110,9 +109,9 @@ async fn log_ranges(
         let queries = indexes.iter().flat_map(|index| queries(&resets[*index])).collect();
         let state = state.clone();
         let caller = caller.clone();
-        tasks.spawn(
-            async move { (list_offsets(&state, &caller, leader, &topic, queries).await, topic, indexes) },
-        );
+        tasks.spawn(async move {
+            (offsets::ask_leader(&state, &caller, leader, &topic, queries).await, topic, indexes)
+        });
     }
     let mut ranges = vec![LogRange::default(); resets.len()];
     while let Some(joined) = tasks.join_next().await {
@@ -148,22 +147,6 @@ fn queries(new: &NewGroupOffset) -> [OffsetQuery; QUERIES_PER_PARTITION] {
     };
     [At::Earliest(true), At::Latest(true), time]
         .map(|at| OffsetQuery { partition: new.partition, at: Some(at) })
-}
-
-async fn list_offsets(
-    state: &BrokerState,
-    caller: &Caller,
-    leader: NodeId,
-    topic: &TopicImage,
-    partitions: Vec<OffsetQuery>,
-) -> Result<Vec<OffsetAnswer>, Refusal> {
-    if leader != state.node_id {
-        return state.peers.list_offsets(leader, topic, partitions).await;
-    }
-    let topic_id = topic.id.to_wire();
-    let request =
-        ListOffsetsRequest { topic: topic.name.to_string(), partitions, topic_id, ..Default::default() };
-    Ok(offsets::list(state, caller, request).await.partitions)
 }
 
 fn commit(
