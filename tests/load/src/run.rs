@@ -170,7 +170,17 @@ impl Run {
 
     /// The same with other credentials.
     pub fn grpc_client_with(&self, security: vltava_client::Security) -> Client {
-        let servers = self.state.endpoints.grpc.split(',').map(str::to_owned).collect();
+        self.grpc_client_of(&self.state.endpoints.grpc, security)
+    }
+
+    /// Clients that each begin with another server.
+    pub(crate) fn grpc_client_of_each_server(&self) -> Vec<Client> {
+        let Endpoints { grpc, grpc_security, .. } = &self.state.endpoints;
+        grpc.split(',').map(|server| self.grpc_client_of(server, grpc_security.clone())).collect()
+    }
+
+    fn grpc_client_of(&self, servers: &str, security: vltava_client::Security) -> Client {
+        let servers = servers.split(',').map(str::to_owned).collect();
         let options = ClientOptions { servers, request_timeout: Duration::from_secs(30) };
         let client = Client::secured(options, security).expect("the harness gives valid addresses");
         match self.rack {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 use rand::rngs::StdRng;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use vltava_client::{Admin, ClientError};
 use vltava_model::ErrorCode;
@@ -35,8 +36,8 @@ const TOPICS: [&str; 6] = [PROMOTED, FAILED_OVER, COMPACTED, EXPIRING, TRUNCATED
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Longer than a broker takes to notice that it has been fenced.
-const DEPOSITION_DELAY: Duration = Duration::from_secs(3);
+/// Short, so that a later election is not taken for one that preceded a read.
+const SURVEY_TIMEOUT: Duration = Duration::from_millis(300);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(120);
 
 struct MirrorWorkload {
@@ -166,13 +167,15 @@ impl MirrorWorkload {
         status.and_then(|status| status.record).ok_or_else(|| not_yet(format!("{topic} is not mirrored")))
     }
 
-    /// Fails if a leader has been replaced: one that is cut off reports its old log end until it notices that.
-    async fn confirm_leader(&self, topic: &str, leader_epoch: u32) -> Result<(), ClientError> {
-        sleep(DEPOSITION_DELAY).await;
-        match Box::pin(read_copy(&self.admin, topic, 0)).await?.leader_epoch > leader_epoch {
-            true => Err(not_yet(format!("its leader of epoch {leader_epoch} may have reported a stale end"))),
-            false => Ok(()),
+    /// Whether any broker already knows a later leader. One that is cut off reports its old log end until it notices that.
+    async fn is_replaced(&self, topic: &str, leader_epoch: u32) -> bool {
+        let mut surveys = JoinSet::new();
+        for client in self.run.grpc_client_of_each_server() {
+            surveys.spawn(async move { Admin::with_timeout(client, SURVEY_TIMEOUT).survey_topics().await });
         }
+        let topics = surveys.join_all().await.into_iter().flatten().flatten();
+        let partitions = topics.filter(|it| it.name == topic).flat_map(|it| it.partitions);
+        partitions.filter_map(|it| it.metadata).any(|it| it.leader_epoch > leader_epoch)
     }
 
     /// Reports violations. Fails if the copy cannot be read, or has yet to catch up.
@@ -193,7 +196,9 @@ impl MirrorWorkload {
         };
         let end = copy.offsets.end;
         if committed > Some(end) {
-            self.confirm_leader(topic, copy.leader_epoch).await?;
+            if self.is_replaced(topic, copy.leader_epoch).await {
+                return Err(not_yet(format!("a replaced leader has reported the stale end {end}")));
+            }
             self.run.report(format!("{topic} ends at {end}, and its mirrored group is at {committed:?}"));
         }
         if record.state() == MirrorState::Promoted && record.ends != [end] {
