@@ -23,8 +23,9 @@ pub(crate) fn compare_logs(ctx: &Context, request: &FollowerSubscribe) -> Subscr
         return SubscribeReply::StartAt(begin);
     }
     let is_empty = request.log_start == request.log_end;
-    // An empty follower restarts wherever it is told to. But its log start was committed, so it must halt if this log ends below.
-    let restart = match request.defended_end > offsets.log_end {
+    // An empty follower obeys any `StartAt`, although its log start was committed. If this log ends below that, the follower
+    // must learn the end instead, so that it halts as it does before any truncation of committed records.
+    let nothing_shared = match request.defended_end > offsets.log_end {
         true => SubscribeReply::Diverging {
             epoch: request.last_epoch.unwrap_or(request.leader_epoch),
             end: offsets.log_end,
@@ -35,7 +36,7 @@ pub(crate) fn compare_logs(ctx: &Context, request: &FollowerSubscribe) -> Subscr
         // An empty log cannot diverge, but it must end at an offset from which the leader can send.
         let is_within_batch = request.log_end > begin && request.log_end <= offsets.log_start;
         let is_servable = is_empty && request.log_end <= offsets.log_end && !is_within_batch;
-        return if is_servable { accepted } else { restart };
+        return if is_servable { accepted } else { nothing_shared };
     };
     match ctx.log.epochs().end_of(last, offsets.log_end) {
         Some(found)
@@ -44,10 +45,10 @@ pub(crate) fn compare_logs(ctx: &Context, request: &FollowerSubscribe) -> Subscr
         {
             accepted
         }
-        Some(found) if is_empty && found.end < request.log_end => restart,
+        Some(found) if is_empty && found.end < request.log_end => nothing_shared,
         Some(found) => SubscribeReply::Diverging { epoch: found.epoch, end: found.end },
         // All of the leader's epochs are newer than the follower's: nothing is shared above the log start.
         None if request.log_end == begin => accepted,
-        None => restart,
+        None => nothing_shared,
     }
 }

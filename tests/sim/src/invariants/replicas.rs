@@ -273,6 +273,7 @@ impl Replicas {
                 self.refutations.push(refutation);
             }
         }
+        // Each refutation has raised an alarm of its own, so none can excuse another alarm.
         match alarms > self.refutations.iter().filter(|it| it.process == process).count() as u64 {
             true => Err(format!("agreement: broker {} met a contradiction between replicas", broker.node_id)),
             false => Ok(()),
