@@ -54,7 +54,7 @@ pub async fn topics(
     };
     let offsets = match without_offsets {
         true => LogBounds::new(),
-        false => offsets(state, caller, selected.iter().flatten()).await,
+        false => offsets(state, selected.iter().flatten()).await,
     };
     let describe = |topic: Result<Arc<TopicImage>, (String, Refusal)>| match topic {
         Ok(topic) => {
@@ -102,7 +102,6 @@ fn partitions(topic: &TopicImage, offsets: &LogBounds) -> Vec<PartitionDescripti
 /// Asks each leader once per topic, all concurrently.
 async fn offsets<'a>(
     state: &Arc<BrokerState>,
-    caller: &Caller,
     topics: impl Iterator<Item = &'a Arc<TopicImage>>,
 ) -> LogBounds {
     let mut known = LogBounds::new();
@@ -115,8 +114,9 @@ async fn offsets<'a>(
             }
         }
         for (leader, indexes) in by_leader {
-            let (state, caller, topic) = (state.clone(), caller.clone(), topic.clone());
-            tasks.spawn(async move { bounds_at(&state, &caller, leader, &topic, &indexes).await });
+            let state = state.clone();
+            let topic = topic.clone();
+            tasks.spawn(async move { bounds_at(&state, leader, &topic, &indexes).await });
         }
     }
     while let Some(result) = tasks.join_next().await {
@@ -129,14 +129,13 @@ async fn offsets<'a>(
 
 async fn bounds_at(
     state: &BrokerState,
-    caller: &Caller,
     leader: NodeId,
     topic: &TopicImage,
     indexes: &[PartitionIndex],
 ) -> Option<LogBounds> {
     let earliest = indexes.iter().map(|index| offset_query(index, offset_query::At::Earliest(true)));
     let latest = indexes.iter().map(|index| offset_query(index, offset_query::At::Latest(true)));
-    let results = ask_leader(state, caller, leader, topic, earliest.chain(latest).collect()).await.ok()?;
+    let results = ask_leader(state, leader, topic, earliest.chain(latest).collect()).await.ok()?;
     let (earliest, latest) = results.split_at_checked(indexes.len())?;
     let pairs = earliest.iter().zip(latest).filter_map(|(earliest, latest)| {
         let key = topic.topic_partition(PartitionIndex::new(earliest.partition));

@@ -34,10 +34,9 @@ pub async fn list(state: &BrokerState, caller: &Caller, request: ListOffsetsRequ
     ListOffsetsResponse { partitions }
 }
 
-/// Sends the queries to `leader`, which may be this broker.
+/// Sends the queries to `leader`, which may be this broker. They are this node's own, so authorise the client first.
 pub async fn ask_leader(
     state: &BrokerState,
-    caller: &Caller,
     leader: NodeId,
     topic: &TopicImage,
     partitions: Vec<OffsetQuery>,
@@ -48,7 +47,7 @@ pub async fn ask_leader(
     let topic_id = topic.id.to_wire();
     let request =
         ListOffsetsRequest { topic: topic.name.to_string(), partitions, topic_id, ..Default::default() };
-    Ok(list(state, caller, request).await.partitions)
+    Ok(list(state, &Caller::node(), request).await.partitions)
 }
 
 async fn find_offset(

@@ -4,7 +4,7 @@ use vltava_kafka::messages::metadata_request::MetadataRequest;
 use vltava_load::connection::Connection;
 use vltava_tests::fixtures::affected_clients::on_terminal;
 use vltava_tests::fixtures::support::{RECOVERY, create, three};
-use vltava_tests::{Cluster, ClusterOptions, wait};
+use vltava_tests::{Cluster, ClusterOptions, Role, wait};
 
 #[test]
 fn deleting_a_topic_on_a_terminal_names_its_producers_and_asks() {
@@ -62,4 +62,33 @@ fn the_audit_log_has_resets_of_offsets_and_deletions_of_groups() {
     assert!(changes.iter().all(|line| line.contains("principal=\"User:CN=admin\"")), "{changes:#?}");
     assert!(changes.iter().any(|line| line.contains("orders") && line.contains("2 -> 0")), "{changes:#?}");
     assert!(changes.iter().any(|line| line.contains("deleted")), "{changes:#?}");
+}
+
+#[test]
+fn describing_a_topic_is_audited_once_however_many_partitions_it_has() {
+    let extra = "audit.log.allowed.enable = true".to_owned();
+    let options =
+        ClusterOptions { nodes: vec![Role::Both], closed: true, extra, ..ClusterOptions::default() };
+    let cluster = Cluster::with(options);
+    let audited_lookups = |topic: &str, partitions| {
+        create(&cluster, topic, partitions, 1, &[]);
+        // Lines are written in order, so that of a change ends those of earlier requests.
+        let lines_until_change = |value: &str| {
+            cluster.cli(&["topics", "alter", topic, "--config", &format!("retention.ms={value}")]).ok();
+            cluster.eventually("the line of the change", || {
+                let log = cluster.log(1);
+                let is_change = |line: &str| line.contains("vltava_audit: changed") && line.contains(topic);
+                let end = log.lines().position(|line| is_change(line) && line.contains(value));
+                let lookup = format!("operation=\"Describe\" resource=\"topic {topic}\"");
+                let lines = log.lines().take(end.ok_or_else(|| log.clone())?);
+                Ok(lines.filter(|line| line.contains(&lookup)).count())
+            })
+        };
+        let before = lines_until_change("86400001");
+        cluster.describe(topic).unwrap();
+        lines_until_change("86400002") - before
+    };
+    let of_one = audited_lookups("narrow", 1);
+    assert!(of_one > 0);
+    assert_eq!(audited_lookups("wide", 20), of_one);
 }

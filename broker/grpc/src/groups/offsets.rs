@@ -108,10 +108,9 @@ async fn log_ranges(
     for ((leader, _), (topic, indexes)) in by_leader {
         let queries = indexes.iter().flat_map(|index| queries(&resets[*index])).collect();
         let state = state.clone();
-        let caller = caller.clone();
-        tasks.spawn(async move {
-            (offsets::ask_leader(&state, &caller, leader, &topic, queries).await, topic, indexes)
-        });
+        tasks.spawn(
+            async move { (offsets::ask_leader(&state, leader, &topic, queries).await, topic, indexes) },
+        );
     }
     let mut ranges = vec![LogRange::default(); resets.len()];
     while let Some(joined) = tasks.join_next().await {
