@@ -45,6 +45,7 @@ pub(crate) fn compare_logs(ctx: &Context, request: &FollowerSubscribe) -> Subscr
         {
             accepted
         }
+        // An empty log's epoch proves nothing: a follower with a full disk deletes its records without comparing them.
         Some(found) if is_empty && found.end < request.log_end => nothing_shared,
         Some(found) => SubscribeReply::Diverging { epoch: found.epoch, end: found.end },
         // All of the leader's epochs are newer than the follower's: nothing is shared above the log start.
