@@ -87,13 +87,16 @@ impl DamageTracker {
         self.disks.iter().all(|disk| disk.tier != tier || disk.host == host)
     }
 
-    /// Whether a broker is the only one in the ISR and ELR of some partition.
+    /// Whether a broker is the only one in the ISR and ELR of some partition, or the only one that it waits for.
     pub fn has_only_copy(&mut self, world: &World, node: NodeId) -> bool {
         self.refresh_image(world);
         self.image.as_ref().is_none_or(|image| {
             let is_only_copy = |known: &PartitionImage| {
                 let mut counts = known.isr.iter().chain(&known.elr).peekable();
-                counts.peek().is_some() && counts.all(|other| *other == node)
+                match counts.peek() {
+                    Some(_) => counts.all(|other| *other == node),
+                    None => known.last_known_elr == [node],
+                }
             };
             image.stored_partitions().any(|(_, known)| is_only_copy(known))
         })
