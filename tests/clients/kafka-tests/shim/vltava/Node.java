@@ -17,10 +17,12 @@ import org.apache.kafka.common.utils.Utils;
 /** The Vltava process that runs in place of a Kafka server. */
 public final class Node {
     private static final long TIMEOUT_SECONDS = 60;
+    private static final int ENDED_BY_SIGTERM = 128 + 15;
     private static final List<Node> STARTED = new CopyOnWriteArrayList<>();
 
     public final NodeConfig config;
     private volatile Process process;
+    private boolean hasBeenReady;
     private List<Relay> relays = List.of();
 
     public Node(NodeConfig config) {
@@ -46,12 +48,14 @@ public final class Node {
         } catch (IOException error) {
             throw new UncheckedIOException(error);
         }
+        hasBeenReady = false;
         STARTED.add(this);
         CurrentTest.usesCluster = true;
         await(this + " is ready", () -> !process.isAlive() || get("/health/ready").isPresent());
         if (!process.isAlive()) {
             throw new IllegalStateException(this + " did not start: exit code " + process.exitValue());
         }
+        hasBeenReady = true;
         relays = config.relayedListeners().stream().map(listener -> new Relay(this, listener)).toList();
     }
 
@@ -63,7 +67,9 @@ public final class Node {
         process.destroy();
         try {
             await(this + " has stopped", () -> !process.isAlive());
-            if (process.exitValue() != 0) {
+            // A test that gives up during a start can send the signal before the process handles it.
+            boolean isStartAborted = !hasBeenReady && process.exitValue() == ENDED_BY_SIGTERM;
+            if (process.exitValue() != 0 && !isStartAborted) {
                 CurrentTest.failLater(this + " ended with exit code " + process.exitValue());
             }
         } finally {
