@@ -48,7 +48,7 @@ pub fn hook(config: &Config, version: &'static str, health: Health, metrics: Met
             };
             serde_json::to_string_pretty(&status).unwrap_or_else(|error| error.to_string()) + "\n"
         }
-        DiagnosticsPart::Metrics => metrics.render().unwrap_or_else(|error| format!("# {error}\n")),
+        DiagnosticsPart::Metrics => metrics.render(),
         DiagnosticsPart::Configs => configs.clone(),
         DiagnosticsPart::Log => telemetry::recent_log(),
     })

@@ -159,12 +159,8 @@ async fn metrics(
             }
         }
     }
-    match pages.metrics.render() {
-        Ok(body) => {
-            ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], body).into_response()
-        }
-        Err(error) => text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-    }
+    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], pages.metrics.render())
+        .into_response()
 }
 
 fn json(status: StatusCode, mut body: String) -> Response {

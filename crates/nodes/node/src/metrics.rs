@@ -10,17 +10,12 @@ mod process;
 use std::sync::{Arc, Mutex};
 
 pub use distribution::{Distribution, DistributionSnapshot};
-use prometheus::core::Collector;
-use prometheus::{Encoder, HistogramOpts, Opts, Registry, TextEncoder};
-pub use prometheus::{Histogram, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, exponential_buckets};
 use vltava_model::locking::MutexExt;
 
 /// A node's metrics. Clones share them.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Metrics {
-    registry: Registry,
     process: Arc<process::ProcessMetrics>,
-    descriptions: Arc<Mutex<Vec<Description>>>,
     sources: Arc<Mutex<Vec<Source>>>,
 }
 
@@ -115,60 +110,10 @@ impl std::fmt::Debug for Source {
     }
 }
 
-/// A metric by name, for documentation.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct Description {
-    pub name: String,
-    /// `counter`, `gauge` or `histogram`.
-    pub kind: &'static str,
-    pub labels: Vec<String>,
-    /// What it counts, and in which unit.
-    pub help: String,
-}
-
-/// Upper bounds in seconds for the latencies of a node: 50 µs to 26 s, each twice the previous one.
-pub fn latency_buckets() -> Vec<f64> {
-    distribution::bounds().collect()
-}
-
-impl Default for Metrics {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl Metrics {
     /// A registry with only the metrics of the process.
     pub fn new() -> Self {
-        let metrics = Self {
-            registry: Registry::new(),
-            process: Arc::new(process::ProcessMetrics::new()),
-            descriptions: Arc::default(),
-            sources: Arc::default(),
-        };
-        metrics.process.register(&metrics);
-        metrics
-    }
-
-    pub fn counter(&self, name: &str, help: &str) -> IntCounter {
-        self.add(name, "counter", &[], help, IntCounter::with_opts(Opts::new(name, help)))
-    }
-
-    pub fn counters(&self, name: &str, help: &str, labels: &[&str]) -> IntCounterVec {
-        self.add(name, "counter", labels, help, IntCounterVec::new(Opts::new(name, help), labels))
-    }
-
-    pub fn gauge(&self, name: &str, help: &str) -> IntGauge {
-        self.add(name, "gauge", &[], help, IntGauge::with_opts(Opts::new(name, help)))
-    }
-
-    pub fn gauges(&self, name: &str, help: &str, labels: &[&str]) -> IntGaugeVec {
-        self.add(name, "gauge", labels, help, IntGaugeVec::new(Opts::new(name, help), labels))
-    }
-
-    pub fn histogram(&self, name: &str, help: &str, buckets: Vec<f64>) -> Histogram {
-        let options = HistogramOpts::new(name, help).buckets(buckets);
-        self.add(name, "histogram", &[], help, Histogram::with_opts(options))
+        Self::default()
     }
 
     /// Adds metrics that `source` returns whenever the page is requested. It has to be quick, and must not
@@ -177,64 +122,16 @@ impl Metrics {
         self.sources.locked().push(Source(Box::new(source)));
     }
 
-    /// Removes all sources, and with them everything that they reference.
-    pub fn forget_sources(&self) {
-        self.sources.locked().clear();
-    }
-
     /// All metrics in Prometheus' text format.
-    pub fn render(&self) -> Result<String, prometheus::Error> {
-        self.process.update();
-        let mut page = Vec::new();
-        TextEncoder::new().encode(&self.registry.gather(), &mut page)?;
-        let mut page = String::from_utf8_lossy(&page).into_owned();
-        for sample in self.sources.locked().iter().flat_map(|source| (source.0)()) {
+    pub fn render(&self) -> String {
+        let mut page = String::new();
+        let of_process = self.process.samples();
+        for sample in
+            of_process.into_iter().chain(self.sources.locked().iter().flat_map(|source| (source.0)()))
+        {
             sample.write(&mut page);
         }
-        Ok(page)
-    }
-
-    /// All metrics, sorted by name.
-    pub fn descriptions(&self) -> Vec<Description> {
-        let mut descriptions = self.descriptions.locked().clone();
-        let sources = self.sources.locked();
-        descriptions.extend(sources.iter().flat_map(|source| (source.0)()).map(|sample| Description {
-            name: sample.name.into(),
-            kind: sample.value.kind(),
-            labels: match sample.value {
-                MetricValue::Counters { labels, .. } | MetricValue::Gauges { labels, .. } => {
-                    labels.iter().map(|label| (*label).to_owned()).collect()
-                }
-                _ => Vec::new(),
-            },
-            help: sample.help.into(),
-        }));
-        descriptions.sort();
-        descriptions
-    }
-
-    /// # Panics
-    /// If the name is invalid or already registered: a bug that any start of a node shows.
-    fn add<C: Collector + Clone + 'static>(
-        &self,
-        name: &str,
-        kind: &'static str,
-        labels: &[&str],
-        help: &str,
-        collector: Result<C, prometheus::Error>,
-    ) -> C {
-        assert!(name.starts_with("vltava_") || name.starts_with("process_"), "{name}: begin with vltava_");
-        assert!(!help.is_empty(), "{name}: say what it counts");
-        let collector = collector.unwrap_or_else(|error| panic!("{name}: {error}"));
-        let registered = self.registry.register(Box::new(collector.clone()));
-        registered.unwrap_or_else(|error| panic!("{name}: {error}"));
-        self.descriptions.locked().push(Description {
-            name: name.into(),
-            kind,
-            labels: labels.iter().map(|label| (*label).to_owned()).collect(),
-            help: help.into(),
-        });
-        collector
+        page
     }
 }
 
@@ -243,28 +140,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn metrics_are_rendered_and_described() {
+    fn a_page_has_the_metrics_of_the_process_and_of_its_own_sources() {
         let metrics = Metrics::new();
-        let appends = metrics.counters("vltava_appends_total", "Appends.", &["acks"]);
-        appends.with_label_values(&["all"]).inc();
-        metrics.gauge("vltava_partitions", "Partitions.").set(-2);
-        metrics.histogram("vltava_sync_seconds", "Syncs.", latency_buckets()).observe(0.001);
-        let sample = Sample { name: "vltava_queue", help: "Waiting.", value: MetricValue::Gauge(7.0) };
-        metrics.source(move || vec![sample.clone()]);
-        let page = metrics.clone().render().unwrap();
+        metrics.source(|| vec![Sample::gauge("vltava_queue", "Waiting.", 7.0)]);
+        let page = metrics.clone().render();
         assert!(
             page.ends_with("# HELP vltava_queue Waiting.\n# TYPE vltava_queue gauge\nvltava_queue 7\n"),
             "{page}"
         );
-        assert!(page.contains("vltava_appends_total{acks=\"all\"} 1"), "{page}");
-        assert!(page.contains("vltava_partitions -2"), "{page}");
-        assert!(page.contains("vltava_sync_seconds_count 1"), "{page}");
-        let names: Vec<_> = metrics.descriptions().into_iter().map(|found| found.name).collect();
-        assert!(names.contains(&"vltava_appends_total".to_owned()) && names.is_sorted());
-        assert!(names.contains(&"vltava_queue".to_owned()));
-        metrics.forget_sources();
-        assert!(!metrics.render().unwrap().contains("vltava_queue"));
-        assert_eq!(Metrics::new().render().unwrap().matches("vltava_").count(), 0);
+        assert!(page.contains("# TYPE process_cpu_seconds_total counter\n"), "{page}");
+        assert_eq!(page.lines().filter(|line| line.starts_with("process_")).count(), 7, "{page}");
+        assert!(!Metrics::new().render().contains("vltava_"));
     }
 
     #[test]
@@ -278,13 +164,5 @@ mod tests {
             let expected = format!(" {kind}\nvltava_x{{directory=\"a\\\"b\\\\c\\nd\",n=\"7\"}} 3\n");
             assert!(page.ends_with(&expected), "{page}");
         }
-    }
-
-    #[test]
-    #[should_panic(expected = "vltava_twice")]
-    fn a_duplicate_name_panics() {
-        let metrics = Metrics::new();
-        metrics.gauge("vltava_twice", "One.");
-        metrics.gauge("vltava_twice", "Two.");
     }
 }

@@ -164,7 +164,7 @@ mod tests {
     use super::*;
 
     fn stalls(metrics: &Metrics) -> f64 {
-        let page = metrics.render().unwrap();
+        let page = metrics.render();
         let line = page.lines().find_map(|line| line.strip_prefix("vltava_runtime_stalls_total "));
         line.unwrap().parse().unwrap()
     }

@@ -59,7 +59,7 @@ fn pages(metrics_check: Option<AccessCheck>) -> Pages {
 async fn the_pages_respond_and_the_server_stops() {
     let pages = pages(None);
     let broker = pages.health.component("broker");
-    pages.metrics.counter("vltava_test_total", "A test.").inc_by(3);
+    pages.metrics.source(|| vec![crate::metrics::Sample::counter("vltava_test_total", "A test.", 3)]);
     let server = Server::start(pages, None).await;
     assert!(server.fetch("/health/live").await.starts_with("HTTP/1.1 200"));
     let waiting = server.fetch("/health/ready").await;

@@ -1,7 +1,6 @@
 //! A histogram of durations, cheap enough for hot paths.
 //!
-//! An observation takes three relaxed additions, no lock and no allocation. The bounds are those of
-//! [`super::latency_buckets`].
+//! An observation takes three relaxed additions, no lock and no allocation. The bounds range from 50 µs to 26 s.
 
 use std::array;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +10,7 @@ use std::time::Duration;
 const FIRST_MICROS: u64 = 50;
 
 /// The number of bounds. Longer durations are only included in the total count.
-pub(super) const BOUNDS: usize = 20;
+const BOUNDS: usize = 20;
 
 /// A histogram of durations.
 #[derive(Debug)]
@@ -42,7 +41,7 @@ pub struct DistributionSnapshot {
     pub sum: f64,
 }
 
-pub(super) fn bounds() -> impl Iterator<Item = f64> {
+fn bounds() -> impl Iterator<Item = f64> {
     (0..BOUNDS).map(|i| (FIRST_MICROS << i) as f64 / 1e6)
 }
 

@@ -5,91 +5,60 @@ use std::fs;
 use std::sync::Mutex;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use prometheus::{Counter, Gauge, Opts};
 use vltava_model::locking::MutexExt;
 
-use super::Metrics;
+use super::{MetricValue, Sample};
 
 /// Clock ticks per second in `/proc/self/stat`. The kernel's interface fixes it at 100 on all supported
 /// platforms.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-#[derive(Debug)]
-pub(super) struct ProcessMetrics {
-    cpu_seconds: Counter,
-    resident_bytes: Gauge,
-    virtual_bytes: Gauge,
-    threads: Gauge,
-    open_files: Gauge,
-    max_files: Gauge,
-    start_time: Gauge,
-    cpu_reported: Mutex<f64>,
-}
+/// Keeps the last readings, because `/proc` cannot be read while the process is out of file descriptors.
+#[derive(Debug, Default)]
+pub(super) struct ProcessMetrics(Mutex<Readings>);
 
-const CPU: (&str, &str) = ("process_cpu_seconds_total", "Seconds of CPU time used, user and system.");
-const RESIDENT: (&str, &str) = ("process_resident_memory_bytes", "Bytes of memory in RAM.");
-const VIRTUAL: (&str, &str) = ("process_virtual_memory_bytes", "Bytes of address space.");
-const THREADS: (&str, &str) = ("process_threads", "Threads.");
-const OPEN_FILES: (&str, &str) = ("process_open_fds", "Open file descriptors.");
-const MAX_FILES: (&str, &str) = ("process_max_fds", "Maximum number of open file descriptors.");
-const START_TIME: (&str, &str) =
-    ("process_start_time_seconds", "When the process started, in seconds since 1970.");
+#[derive(Debug, Default)]
+struct Readings {
+    stat: Stat,
+    open_files: usize,
+    /// Computed once, because dashboards take any change for a restart.
+    start_time: Option<f64>,
+}
 
 impl ProcessMetrics {
-    pub(super) fn new() -> Self {
-        let gauge = |(name, help): (&str, &str)| {
-            Gauge::with_opts(Opts::new(name, help)).unwrap_or_else(|error| panic!("{name}: {error}"))
-        };
-        let (name, help) = CPU;
-        Self {
-            cpu_seconds: Counter::with_opts(Opts::new(name, help))
-                .unwrap_or_else(|error| panic!("{name}: {error}")),
-            resident_bytes: gauge(RESIDENT),
-            virtual_bytes: gauge(VIRTUAL),
-            threads: gauge(THREADS),
-            open_files: gauge(OPEN_FILES),
-            max_files: gauge(MAX_FILES),
-            start_time: gauge(START_TIME),
-            cpu_reported: Mutex::new(0.0),
-        }
-    }
-
-    pub(super) fn register(&self, metrics: &Metrics) {
-        metrics.add(CPU.0, "counter", &[], CPU.1, Ok(self.cpu_seconds.clone()));
-        for ((name, help), gauge) in [
-            (RESIDENT, &self.resident_bytes),
-            (VIRTUAL, &self.virtual_bytes),
-            (THREADS, &self.threads),
-            (OPEN_FILES, &self.open_files),
-            (MAX_FILES, &self.max_files),
-            (START_TIME, &self.start_time),
-        ] {
-            metrics.add(name, "gauge", &[], help, Ok(gauge.clone()));
-        }
-    }
-
-    /// Updates the metrics. One that can't be read keeps its last value.
-    pub(super) fn update(&self) {
-        if let Some(stat) = fs::read_to_string("/proc/self/stat").ok().as_deref().and_then(Stat::parse) {
-            let mut reported = self.cpu_reported.locked();
-            self.cpu_seconds.inc_by((stat.cpu_seconds - *reported).max(0.0));
-            *reported = stat.cpu_seconds.max(*reported);
-            self.virtual_bytes.set(stat.virtual_bytes);
-            self.resident_bytes.set(stat.resident_pages * rustix::param::page_size() as f64);
-            self.threads.set(stat.threads);
-            if let Some(started) = start_time(stat.started_after_boot) {
-                self.start_time.set(started);
-            }
+    pub(super) fn samples(&self) -> [Sample; 7] {
+        let Readings { stat, open_files, start_time: started } = &mut *self.0.locked();
+        if let Some(read) = fs::read_to_string("/proc/self/stat").ok().as_deref().and_then(Stat::parse) {
+            *started = started.or_else(|| start_time(read.started_after_boot));
+            *stat = read;
         }
         if let Ok(files) = fs::read_dir("/proc/self/fd") {
-            self.open_files.set(files.count() as f64);
+            *open_files = files.count();
         }
-        let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
-        self.max_files.set(limit.current.map_or(f64::INFINITY, |limit| limit as f64));
+        let max_files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+        let max_files = max_files.map_or(f64::INFINITY, |limit| limit as f64);
+        let resident_bytes = stat.resident_pages * rustix::param::page_size() as f64;
+        [
+            Sample {
+                name: "process_cpu_seconds_total",
+                help: "Seconds of CPU time used, user and system.",
+                value: MetricValue::Counter(stat.cpu_seconds),
+            },
+            Sample::gauge("process_max_fds", "Maximum number of open file descriptors.", max_files),
+            Sample::gauge("process_open_fds", "Open file descriptors.", *open_files as f64),
+            Sample::gauge("process_resident_memory_bytes", "Bytes of memory in RAM.", resident_bytes),
+            Sample::gauge(
+                "process_start_time_seconds",
+                "When the process started, in seconds since 1970.",
+                started.unwrap_or_default(),
+            ),
+            Sample::gauge("process_threads", "Threads.", stat.threads),
+            Sample::gauge("process_virtual_memory_bytes", "Bytes of address space.", stat.virtual_bytes),
+        ]
     }
 }
 
-#[derive(PartialEq, Debug)]
+#[derive(PartialEq, Debug, Default)]
 struct Stat {
     cpu_seconds: f64,
     threads: f64,
