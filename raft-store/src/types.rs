@@ -154,29 +154,17 @@ pub struct ApplyResult {
 
 /// Text formats get hexadecimal, a quarter of what a list of numbers would take.
 fn serialize_bytes<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
-    use std::fmt::Write;
     if !serializer.is_human_readable() {
         return serializer.serialize_bytes(bytes);
     }
-    let mut text = String::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        write!(text, "{byte:02x}").map_err(serde::ser::Error::custom)?;
-    }
-    serializer.serialize_str(&text)
+    serializer.serialize_str(&hex::encode(bytes))
 }
 
 fn deserialize_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
     if !deserializer.is_human_readable() {
         return Vec::<u8>::deserialize(deserializer).map(Bytes::from);
     }
-    let text = String::deserialize(deserializer)?;
-    let digits = text.as_bytes();
-    if !digits.len().is_multiple_of(2) {
-        return Err(de::Error::custom("an odd number of hexadecimal digits"));
-    }
-    let digit =
-        |d: u8| char::from(d).to_digit(16).ok_or_else(|| de::Error::custom("not a hexadecimal digit"));
-    digits.chunks_exact(2).map(|pair| Ok((digit(pair[0])? * 16 + digit(pair[1])?) as u8)).collect()
+    hex::decode(String::deserialize(deserializer)?).map(Bytes::from).map_err(de::Error::custom)
 }
 
 /// An entry's index with the term that wrote it. A term has one leader, so this identifies the entry.

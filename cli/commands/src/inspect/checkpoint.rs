@@ -95,7 +95,7 @@ fn explain(kind: [u8; 4], payload: &[u8]) -> Vec<String> {
         b"FRMS" => kept_frames(payload),
         _ => None,
     };
-    known.unwrap_or_else(|| payload.chunks(32).map(hex).collect())
+    known.unwrap_or_else(|| payload.chunks(32).map(hex::encode).collect())
 }
 
 fn meta(payload: &[u8]) -> Option<Vec<String>> {
@@ -238,10 +238,6 @@ fn schedule(payload: &[u8]) -> Option<Vec<String>> {
         }
     }
     Some(lines)
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

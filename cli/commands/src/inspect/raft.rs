@@ -178,16 +178,11 @@ fn payload(entry: &RaftEntry) -> Payload {
     let Some(command) = json.get("Normal").and_then(serde_json::Value::as_str) else {
         return Payload::Blank;
     };
-    match from_hex(command).map(|bytes| MetadataEntry::decode(Bytes::from(bytes))) {
+    match hex::decode(command).ok().map(|bytes| MetadataEntry::decode(Bytes::from(bytes))) {
         Some(Ok(entry)) => Payload::Metadata(entry),
         Some(Err(error)) => Payload::Unreadable(error.to_string()),
         None => Payload::Unreadable("no hexadecimal digits".into()),
     }
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits: Option<Vec<u32>> = text.chars().map(|c| c.to_digit(16)).collect();
-    Some(digits?.chunks_exact(2).map(|pair| (pair[0] * 16 + pair[1]) as u8).collect())
 }
 
 fn describe_entry(entry: &RaftEntry, with_records: bool) -> EntryView {

@@ -144,11 +144,7 @@ impl Format {
                 raw.clone()
             }
             Self::Uuid => uuid_text(u128::from_be_bytes(sized(raw)?)).into(),
-            Self::Hex => raw
-                .iter()
-                .flat_map(|byte| [byte >> 4, byte & 15])
-                .map(|digit| b"0123456789abcdef"[usize::from(digit)])
-                .collect(),
+            Self::Hex => hex::encode(raw).into(),
             Self::Json => {
                 let json = wire::parse_prefix(raw).map_or(&raw[..], |encoded| encoded.payload);
                 let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
@@ -166,8 +162,5 @@ fn sized<const N: usize>(bytes: &[u8]) -> Result<[u8; N], String> {
 }
 
 fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits: Vec<u32> =
-        text.chars().filter(|c| !c.is_whitespace()).map(|c| c.to_digit(16)).collect::<Option<_>>()?;
-    let (pairs, rest) = digits.as_chunks::<2>();
-    rest.is_empty().then(|| pairs.iter().map(|[high, low]| (high * 16 + low) as u8).collect())
+    hex::decode(text.replace(char::is_whitespace, "")).ok()
 }

@@ -11,7 +11,7 @@ pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) ->
     let allowed = (name.len() / 3).max(2);
     candidates
         .into_iter()
-        .map(|candidate| (distance(name.as_bytes(), candidate.as_bytes()), candidate))
+        .map(|candidate| (strsim::levenshtein(name, candidate), candidate))
         .filter(|(distance, _)| *distance <= allowed)
         .min()
         .map(|(_, candidate)| candidate)
@@ -23,32 +23,9 @@ pub fn in_millis<T>(name: &str, find: impl Fn(&str) -> Option<T>) -> Option<T> {
     ["seconds", "minutes", "hours", "days"].contains(&unit).then(|| find(&format!("{stem}.ms")))?
 }
 
-/// The Levenshtein distance, in bytes.
-fn distance(a: &[u8], b: &[u8]) -> usize {
-    // The distances from the processed prefix of `a` to every prefix of `b`.
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.iter().enumerate() {
-        let mut diagonal = std::mem::replace(&mut row[0], i + 1);
-        for (j, y) in b.iter().enumerate() {
-            let replaced = diagonal + usize::from(x != y);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[b.len()]
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn distances_count_single_changes() {
-        for (a, b, expected) in [("", "", 0), ("", "abc", 3), ("abc", "abc", 0), ("kitten", "sitting", 3)] {
-            assert_eq!(distance(a.as_bytes(), b.as_bytes()), expected);
-            assert_eq!(distance(b.as_bytes(), a.as_bytes()), expected);
-        }
-    }
 
     #[test]
     fn other_units_mean_milliseconds() {

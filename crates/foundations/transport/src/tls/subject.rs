@@ -1,8 +1,6 @@
 //! The subject of a certificate as Java's `X500Principal.getName()` writes it (RFC 2253, the most specific
 //! part first), because access control lists and mapping rules name clients in this form.
 
-use std::fmt::Write;
-
 use rustls::pki_types::CertificateDer;
 use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::der::{self, Encode, Tag, Tagged};
@@ -49,7 +47,7 @@ fn attribute(attribute: &AttributeTypeAndValue) -> String {
     let value = std::str::from_utf8(attribute.value.value()).ok().filter(|_| is_string);
     match (name, value) {
         (Some(name), Some(value)) => format!("{name}={}", escaped(value)),
-        (name, _) => format!("{}=#{}", name.unwrap_or(&kind), hex(&attribute.value)),
+        (name, _) => format!("{}=#{}", name.unwrap_or(&kind), der_in_hex(&attribute.value)),
     }
 }
 
@@ -72,12 +70,8 @@ fn escaped(value: &str) -> String {
     escaped
 }
 
-fn hex(value: &impl Encode) -> String {
-    let bytes = value.to_der().expect("what was decoded can be encoded");
-    bytes.iter().fold(String::new(), |mut hex, byte| {
-        write!(hex, "{byte:02x}").expect("a string takes all");
-        hex
-    })
+fn der_in_hex(value: &impl Encode) -> String {
+    hex::encode(value.to_der().expect("what was decoded can be encoded"))
 }
 
 #[cfg(test)]
@@ -87,9 +81,8 @@ mod tests {
     use super::*;
 
     /// The name with that DER, in hexadecimal digits.
-    fn name(hex: &str) -> String {
-        let digits = hex.as_bytes().chunks(2).map(|pair| std::str::from_utf8(pair).unwrap());
-        let der: Vec<u8> = digits.map(|pair| u8::from_str_radix(pair, 16).unwrap()).collect();
+    fn name(digits: &str) -> String {
+        let der = hex::decode(digits).unwrap();
         subject_text(&Name::from_der(&der).unwrap())
     }
 
