@@ -3,6 +3,7 @@
 use std::io;
 
 use bytes::BytesMut;
+use encoding_rs::{Decoder, DecoderResult, UTF_8};
 
 /// The byte-order mark of UTF-8, as Notepad and Excel write it.
 pub const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -10,7 +11,6 @@ pub const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Bytes that are examined when there is no mark.
 const SAMPLE_BYTES: usize = 64;
 
-#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Encoding {
     /// Too few bytes have been read.
     Unknown,
@@ -35,19 +35,15 @@ impl Encoding {
         if UTF32.iter().any(|mark| first.starts_with(mark)) {
             return Err(refused("UTF-32", "iconv -f UTF-32 -t UTF-8"));
         }
-        Ok(match first {
-            [0xef, 0xbb, 0xbf, ..] => (Self::Bytes, UTF8_MARK.len()),
-            [0xff, 0xfe, ..] => (Self::Utf16(Utf16::new(false)), 2),
-            [0xfe, 0xff, ..] => (Self::Utf16(Utf16::new(true)), 2),
-            _ => match unmarked_utf16(first) {
-                Some(name) => {
-                    return Err(refused(
-                        &format!("{name} without a byte-order mark"),
-                        &format!("iconv -f {name} -t UTF-8"),
-                    ));
-                }
-                None => (Self::Bytes, 0),
-            },
+        if let Some(name) = unmarked_utf16(first) {
+            return Err(refused(
+                &format!("{name} without a byte-order mark"),
+                &format!("iconv -f {name} -t UTF-8"),
+            ));
+        }
+        Ok(match encoding_rs::Encoding::for_bom(first).unwrap_or((UTF_8, 0)) {
+            (encoding, mark) if encoding == UTF_8 => (Self::Bytes, mark),
+            (encoding, mark) => (Self::Utf16(Utf16(encoding.new_decoder_without_bom_handling())), mark),
         })
     }
 }
@@ -72,49 +68,29 @@ fn unmarked_utf16(first: &[u8]) -> Option<&'static str> {
 }
 
 /// Converts UTF-16 to UTF-8, in pieces of any length.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Utf16 {
-    is_big_endian: bool,
-    /// An incomplete character at the end of the last piece.
-    rest: Vec<u8>,
-}
+pub struct Utf16(Decoder);
 
 impl Utf16 {
-    const fn new(is_big_endian: bool) -> Self {
-        Self { is_big_endian, rest: Vec::new() }
-    }
-
     /// Appends the complete characters to `text`; `is_end` means that no bytes follow.
     ///
     /// # Errors
     /// When the bytes are not UTF-16.
     pub fn decode(&mut self, bytes: &[u8], is_end: bool, text: &mut BytesMut) -> io::Result<()> {
-        self.rest.extend_from_slice(bytes);
-        let (pairs, odd) = self.rest.as_chunks::<2>();
-        let unit = |pair: &[u8; 2]| match self.is_big_endian {
-            true => u16::from_be_bytes(*pair),
-            false => u16::from_le_bytes(*pair),
-        };
-        let whole = match pairs {
-            // The first half of a character.
-            [whole @ .., last] if !is_end && (0xd800..0xdc00).contains(&unit(last)) => whole,
-            all => all,
-        };
-        let no_text = || {
-            let message = "it begins with the byte-order mark of UTF-16 but is not valid UTF-16: use `--input bytes` \
-                 to send its bytes as they are";
-            io::Error::new(io::ErrorKind::InvalidData, message)
-        };
-        for character in char::decode_utf16(whole.iter().map(unit)) {
-            let character = character.map_err(|_| no_text())?;
-            text.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
+        let known = text.len();
+        let length_max = self.0.max_utf8_buffer_length_without_replacement(bytes.len());
+        text.resize(known + length_max.expect("a piece is far smaller than the address space"), 0);
+        let (result, _, written) =
+            self.0.decode_to_utf8_without_replacement(bytes, &mut text[known..], is_end);
+        text.truncate(known + written);
+        match result {
+            DecoderResult::InputEmpty => Ok(()),
+            DecoderResult::OutputFull => unreachable!("the buffer has room for the longest result"),
+            DecoderResult::Malformed(..) => Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "it begins with the byte-order mark of UTF-16 but is not valid UTF-16: use `--input bytes` to send its \
+                 bytes as they are",
+            )),
         }
-        if is_end && !odd.is_empty() {
-            return Err(no_text());
-        }
-        let taken = whole.len() * 2;
-        self.rest.drain(..taken);
-        Ok(())
     }
 }
 
@@ -125,18 +101,18 @@ mod tests {
     #[test]
     fn encodings_are_detected_by_their_marks() {
         let of = |bytes: &[u8], is_end| Encoding::detect(bytes, is_end).map_err(|error| error.to_string());
-        assert_eq!(of(b"", false), Ok((Encoding::Unknown, 0)));
-        assert_eq!(of(b"a", false), Ok((Encoding::Bytes, 0)));
-        assert_eq!(of(b"\xef\xbb", false), Ok((Encoding::Unknown, 0)));
-        assert_eq!(of(b"\xef\xbb", true), Ok((Encoding::Bytes, 0)));
-        assert_eq!(of(b"\xef\xbb\xbfa", false), Ok((Encoding::Bytes, 3)));
+        assert!(matches!(of(b"", false), Ok((Encoding::Unknown, 0))));
+        assert!(matches!(of(b"a", false), Ok((Encoding::Bytes, 0))));
+        assert!(matches!(of(b"\xef\xbb", false), Ok((Encoding::Unknown, 0))));
+        assert!(matches!(of(b"\xef\xbb", true), Ok((Encoding::Bytes, 0))));
+        assert!(matches!(of(b"\xef\xbb\xbfa", false), Ok((Encoding::Bytes, 3))));
         assert!(matches!(of(b"\xff\xfea\0", false), Ok((Encoding::Utf16(_), 2))));
         assert!(matches!(of(b"\xfe\xff", true), Ok((Encoding::Utf16(_), 2))));
-        assert!(of(b"\xff\xfe\0\0a\0\0\0", false).unwrap_err().contains("iconv -f UTF-32"));
-        assert!(of(b"a\0b\0\n\0c\0", false).unwrap_err().contains("iconv -f UTF-16LE"));
-        assert!(of(b"\0a\0b\0\n\0c", false).unwrap_err().contains("iconv -f UTF-16BE"));
-        assert_eq!(of(b"a\0b\0", false), Ok((Encoding::Bytes, 0)), "too little to go by");
-        assert_eq!(of(b"\x08\0\x01\0\x02\0\x03\0", false), Ok((Encoding::Bytes, 0)), "not text");
+        assert!(of(b"\xff\xfe\0\0a\0\0\0", false).err().unwrap().contains("iconv -f UTF-32"));
+        assert!(of(b"a\0b\0\n\0c\0", false).err().unwrap().contains("iconv -f UTF-16LE"));
+        assert!(of(b"\0a\0b\0\n\0c", false).err().unwrap().contains("iconv -f UTF-16BE"));
+        assert!(matches!(of(b"a\0b\0", false), Ok((Encoding::Bytes, 0))), "too little to go by");
+        assert!(matches!(of(b"\x08\0\x01\0\x02\0\x03\0", false), Ok((Encoding::Bytes, 0))), "not text");
     }
 
     #[test]
@@ -144,17 +120,19 @@ mod tests {
         let text = "klíč:первый 🦀\r\n";
         let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
-        for (is_big_endian, bytes) in [(false, little), (true, big)] {
+        let decoder_of =
+            |encoding: &'static encoding_rs::Encoding| Utf16(encoding.new_decoder_without_bom_handling());
+        for (encoding, bytes) in [(encoding_rs::UTF_16LE, little), (encoding_rs::UTF_16BE, big)] {
             for step in 1..6 {
-                let (mut decoder, mut read) = (Utf16::new(is_big_endian), BytesMut::new());
+                let (mut decoder, mut read) = (decoder_of(encoding), BytesMut::new());
                 bytes.chunks(step).for_each(|chunk| decoder.decode(chunk, false, &mut read).unwrap());
                 decoder.decode(b"", true, &mut read).unwrap();
                 assert_eq!(read, text, "in pieces of {step}");
             }
-            let mut decoder = Utf16::new(is_big_endian);
+            let mut decoder = decoder_of(encoding);
             assert!(decoder.decode(&bytes[..3], true, &mut BytesMut::new()).is_err());
         }
         let lone = [0x00, 0xdc, 0x41, 0x00];
-        assert!(Utf16::new(false).decode(&lone, false, &mut BytesMut::new()).is_err());
+        assert!(decoder_of(encoding_rs::UTF_16LE).decode(&lone, false, &mut BytesMut::new()).is_err());
     }
 }

@@ -126,7 +126,7 @@ impl<R: Read, F: FnMut(&R) -> bool> LineParser<R, F> {
                 return Ok(self.incomplete_line());
             }
             let known = self.rest.len();
-            let was_unknown = self.encoding == Encoding::Unknown;
+            let was_unknown = matches!(self.encoding, Encoding::Unknown);
             self.read_more()?;
             let whole = match self.ended {
                 true => self.rest.split(),
@@ -177,7 +177,7 @@ impl<R: Read, F: FnMut(&R) -> bool> LineParser<R, F> {
 
     /// Removes the complete lines. There is no line break before `searched`.
     fn complete_lines(&mut self, searched: usize) -> BytesMut {
-        if self.encoding == Encoding::Unknown || self.reading == LineKind::Whole {
+        if matches!(self.encoding, Encoding::Unknown) || self.reading == LineKind::Whole {
             return BytesMut::new();
         }
         let searched = searched.min(self.rest.len());

@@ -14,13 +14,8 @@ pub struct TextEncodingError;
 /// # Errors
 /// When the bytes are not valid in these encodings.
 pub fn decode(file: &[u8]) -> Result<Cow<'_, str>, TextEncodingError> {
-    match file {
-        [0xff, 0xfe, units @ ..] => utf16(units, u16::from_le_bytes),
-        [0xfe, 0xff, units @ ..] => utf16(units, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, text @ ..] | text => {
-            std::str::from_utf8(text).map(Cow::Borrowed).map_err(|_| TextEncodingError)
-        }
-    }
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(file);
+    if is_malformed { Err(TextEncodingError) } else { Ok(text) }
 }
 
 /// Decodes a properties file. Java's tools write those in Latin-1, so that is assumed if [`decode`] fails.
@@ -33,15 +28,6 @@ pub fn decode_properties(file: &[u8]) -> Result<Cow<'_, str>, TextEncodingError>
             Ok(file.strip_prefix(b"\xef\xbb\xbf").unwrap_or(file).iter().copied().map(char::from).collect())
         }
         result => result,
-    }
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'static, str>, TextEncodingError> {
-    let (pairs, odd) = bytes.as_chunks::<2>();
-    let text = char::decode_utf16(pairs.iter().map(|pair| unit(*pair))).collect::<Result<String, _>>();
-    match text {
-        Ok(text) if odd.is_empty() => Ok(text.into()),
-        _ => Err(TextEncodingError),
     }
 }
 
