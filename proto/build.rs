@@ -47,9 +47,6 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .extern_path(".vltava.pubsub.v1.Header", "crate::v1::Header")
         // Printed without their secrets: see `src/secrets.rs`.
         .skip_debug([".vltava.v1.ScramRecord", ".vltava.v1.LoginSecretRecord"])
-        // See `src/released_traits.rs`.
-        .message_attribute(".vltava.v1.ClientConnection", "#[derive(Eq, Hash)]")
-        .message_attribute(".vltava.v1.MirrorTransition", "#[derive(Eq, Hash)]")
         .protoc_arg("--experimental_allow_proto3_optional")
         .compile_fds(descriptors)?;
     Ok(())

@@ -24,10 +24,6 @@ pub const ADMIN_REQUEST_BYTES: usize = 1 << 20;
 /// hundred thousand partitions. The service's own limit is that of batches.
 pub const LOG_REQUEST_BYTES: usize = 4 << 20;
 
-/// The former name of [`LOG_REQUEST_BYTES`].
-#[deprecated(since = "0.3.0", note = "renamed to `LOG_REQUEST_BYTES`")]
-pub const LOG_QUESTION_BYTES: usize = LOG_REQUEST_BYTES;
-
 /// The size limit of a message type, in addition to the service's limit.
 fn length_max(message: TypeId) -> usize {
     let small_requests = [

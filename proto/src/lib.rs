@@ -11,7 +11,6 @@ mod level;
 mod mirror_state;
 pub mod plain;
 pub mod pubsub;
-mod released_traits;
 pub mod schema_records;
 mod secrets;
 pub mod status;

@@ -59,12 +59,6 @@ pub fn from_refusal(refusal: Refusal) -> Status {
     from_detail(refusal.into())
 }
 
-/// The former name of [`from_refusal`].
-#[deprecated(since = "0.3.0", note = "renamed to `from_refusal`")]
-pub fn refused(refusal: Refusal) -> Status {
-    from_refusal(refusal)
-}
-
 /// Converts another server's status to a [`Refusal`].
 pub fn refusal_of(status: &Status) -> Refusal {
     detail_of(status).into()

@@ -1,4 +1,4 @@
-//! Behaviour and names that programs written against earlier releases rely on.
+//! Behaviour that programs written against earlier releases rely on.
 
 use vltava_tests::cli::{self, CommandOutput};
 use vltava_tests::fixtures::scheduled_delivery::single;
@@ -25,24 +25,4 @@ fn a_time_without_a_zone_keeps_its_meaning_and_gets_a_warning_outside_utc() {
         assert!(ran.out.contains(instant) || ran.err.contains(instant), "{args:?}: {ran:?}");
         assert_eq!(ran.err.matches("has no time zone").count(), warnings, "{args:?}: {ran:?}");
     }
-}
-
-#[test]
-#[expect(deprecated, reason = "these are the names of release 0.2.0")]
-fn renamed_items_work_under_their_former_names() {
-    use vltava_model::batch::{Author, Batch, BatchBuilder, Compression, Thinned};
-    use vltava_model::{LeaderEpoch, Level, LevelRange, Offset};
-
-    let mut builder = BatchBuilder::with_room(Compression::None, 100);
-    for value in [b"a", b"b"] {
-        builder.append(0, None, Some(value), &[]).expect("it fits");
-    }
-    let batch = builder.build_batch().with_position(Offset::ZERO, LeaderEpoch::ZERO);
-    assert!(matches!(batch.header().author, Author::Unnamed));
-    let options = Thinned { base: Offset::ZERO, keeps_producer: false, delete_horizon_ms: None };
-    let thinned = batch.thin(options, |record| record.offset == Offset::ZERO).expect("it is valid");
-    assert_eq!(thinned.expect("a record is left").records().expect("it is valid").promised(), 1);
-    assert_eq!(batch.emptied(), Batch::covering(Offset::ZERO, Offset::new(2), LeaderEpoch::ZERO));
-    assert_eq!(vltava_model::fields::Fields(&[0, 7]).u16(), Some(7));
-    assert_eq!(LevelRange::SUPPORTED.problem(Level::FIRST), None);
 }

@@ -7,10 +7,6 @@ pub struct FieldReader<'a>(
     pub &'a [u8],
 );
 
-// The name in release 0.2.0. A deprecated type alias could not be used as a constructor.
-#[doc(hidden)]
-pub use FieldReader as Fields;
-
 impl FieldReader<'_> {
     /// The next `N` bytes.
     pub fn take<const N: usize>(&mut self) -> Option<[u8; N]> {

@@ -49,7 +49,6 @@ mod mirror_state;
 pub mod offset_ranges;
 pub mod racks;
 pub mod refusal;
-mod renamed;
 pub mod schema_registry;
 #[doc(hidden)]
 pub mod seeded;

@@ -40,10 +40,6 @@ pub use reader::{MAX_DECOMPRESSED_BYTES, NO_TIMESTAMP, Records, RecordsSummary};
 pub use record::{MAX_RECORD_HEADERS, Record, RecordHeader, record_len_bound};
 pub use view::{EncodedRecord, HeaderViews, RecordView};
 
-/// The former name of [`FilterOptions`].
-#[deprecated(since = "0.3.0", note = "renamed to `FilterOptions`")]
-pub type Thinned = FilterOptions;
-
 use crate::{LeaderEpoch, Offset};
 
 /// The largest batch that is accepted from a client, whatever configs allow, in bytes. With its envelope it

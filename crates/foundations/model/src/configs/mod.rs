@@ -39,10 +39,6 @@ pub use schema_validation::{SchemaValidation, SubjectStrategy};
 pub use tiering::{CopyConfig, Tiering};
 pub use topic::{CleanupPolicy, DeliveryConfig, TopicConfig};
 
-/// The former name of [`SessionTimeoutTooShort`].
-#[deprecated(since = "0.3.0", note = "renamed to `SessionTimeoutTooShort`")]
-pub type NoRoomForHeartbeats = SessionTimeoutTooShort;
-
 /// What a config is set on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum ConfigScope {
