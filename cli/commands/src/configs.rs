@@ -56,10 +56,10 @@ Examples:
         #[command(flatten)]
         target: Target,
         /// Config to set (repeatable)
-        #[arg(long, alias = "set", value_name = "NAME=VALUE", value_parser = text::config)]
+        #[arg(long, value_name = "NAME=VALUE", value_parser = text::config)]
         add_config: Vec<(String, String)>,
         /// Config to reset to its default (repeatable)
-        #[arg(long, alias = "delete", value_name = "NAME")]
+        #[arg(long, value_name = "NAME")]
         delete_config: Vec<String>,
         /// Validate the request without applying it
         #[arg(long)]

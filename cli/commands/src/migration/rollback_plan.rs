@@ -29,9 +29,6 @@ pub struct RollbackPlanArgs {
     /// The Kafka cluster's bootstrap servers
     #[arg(long, value_name = "SERVERS", default_value = "KAFKA_HOST:9092")]
     kafka_bootstrap: String,
-    /// Has no effect, because this command only prints
-    #[arg(long, hide = true)]
-    dry_run: bool,
 }
 
 pub async fn run(args: RollbackPlanArgs, context: &Context) -> CliResult {

@@ -194,30 +194,11 @@ fn without_colours(text: &str) -> String {
 
 fn filter(set: Option<&str>, default_level: &str) -> Result<EnvFilter, TelemetryError> {
     // The user's directives come last, so that they have precedence.
-    let directives = format!("{QUIET},{}", with_moved_targets(set.unwrap_or(default_level)));
+    let directives = format!("{QUIET},{}", set.unwrap_or(default_level));
     EnvFilter::try_new(directives).map_err(|error| TelemetryError::Filter {
         value: set.unwrap_or(default_level).to_owned(),
         problem: error.to_string(),
     })
-}
-
-/// Repeats each directive that names a module of release 0.3.0 for the crates that now contain it.
-fn with_moved_targets(directives: &str) -> String {
-    const MOVED: [(&str, &str); 6] = [
-        ("vltava_broker::kafka", "vltava_broker_kafka"),
-        ("vltava_broker::grpc", "vltava_broker_grpc"),
-        ("vltava_broker::listener", "vltava_broker_grpc::listener"),
-        ("vltava_broker::", "vltava_broker_core::"),
-        ("vltava_broker::", "vltava_broker_services::"),
-        ("vltava::server", "vltava_server"),
-    ];
-    let mut all = directives.to_owned();
-    for directive in directives.split(',') {
-        all.extend(
-            MOVED.iter().filter_map(|(old, new)| Some(format!(",{new}{}", directive.strip_prefix(old)?))),
-        );
-    }
-    all
 }
 
 #[cfg(test)]
@@ -225,12 +206,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filters_of_earlier_releases_still_select_the_brokers_modules() {
-        let directives = "warn,vltava_broker::shard=debug,vltava_broker::kafka::fetch=debug";
-        loggers::tests::with_loggers(directives, |_| {
+    fn the_filter_of_the_manual_selects_all_crates_of_the_broker() {
+        loggers::tests::with_loggers("info,vltava_broker=debug", |_| {
             assert!(tracing::enabled!(target: "vltava_broker_core::shard::host", Level::DEBUG));
             assert!(tracing::enabled!(target: "vltava_broker_kafka::fetch", Level::DEBUG));
-            assert!(!tracing::enabled!(target: "vltava_broker_kafka::produce", Level::DEBUG));
+            assert!(!tracing::enabled!(target: "vltava_controller::writer", Level::DEBUG));
         });
     }
 

@@ -102,11 +102,10 @@ impl TopicPair<'_> {
 pub fn add_missing(name: &str, mirror: &MirrorRecord, report: &mut Report) {
     let findings = report.topics.entry(name);
     if mirror.deleted_topics.iter().any(|deleted| deleted == name) {
-        let note =
-            format!("{name}: the source has this topic, but it is not mirrored because it was deleted here");
-        findings.warnings.push(format!("{note}: run `vltava mirror resync --topic`, or exclude it"));
-        // Scripts for 0.4.0 look for it among the notes.
-        report.notes.push(note);
+        findings.warnings.push(format!(
+            "{name}: the source has this topic, but it is not mirrored because it was deleted here: run `vltava mirror \
+             resync --topic`, or exclude it"
+        ));
     } else {
         findings
             .differences
