@@ -19,7 +19,7 @@ jobs:
       - run: tests/deploy/hosts/require python3-venv rpm
       - run: rustup target add aarch64-unknown-linux-gnu
       - run: deploy/release --target x86_64-unknown-linux-gnu --target aarch64-unknown-linux-gnu
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with: { name: dist, path: target/dist, if-no-files-found: error }
 
   publish:
@@ -30,7 +30,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with: { persist-credentials: false }
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with: { name: dist, path: target/dist }
       - run: deploy/publish "$GITHUB_REF_NAME" target/dist
         env:
@@ -50,6 +50,6 @@ jobs:
       - uses: actions/checkout@v5
         with: { persist-credentials: false }
       - run: deploy/site/build
-      - uses: actions/upload-pages-artifact@v4
+      - uses: actions/upload-pages-artifact@v5
         with: { path: target/site/html }
-      - uses: actions/deploy-pages@v4
+      - uses: actions/deploy-pages@v5
