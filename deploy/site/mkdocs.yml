@@ -33,7 +33,7 @@ markdown_extensions:
         - { name: mermaid, class: mermaid, format: !!python/name:pymdownx.superfences.fence_code_format "" }
 
 validation:
-  # Design decisions, redirects and source files are reached through links.
+  # Design decisions and source files are reached through links.
   nav:
     omitted_files: ignore
   links:

@@ -10,7 +10,7 @@ const SOURCES: [&str; 8] =
     ["broker", "cli", "client", "console", "controller", "crates", "raft-store", "server"];
 
 /// These have the prefix `vltava_`, but are no metrics.
-const LOG_TARGETS: [&str; 4] = ["audit", "broker_grpc", "broker_kafka", "server"];
+const LOG_TARGETS: [&str; 1] = ["audit"];
 
 fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().expect("the workspace's folder")
