@@ -144,7 +144,11 @@ impl Format {
                 raw.clone()
             }
             Self::Uuid => uuid_text(u128::from_be_bytes(sized(raw)?)).into(),
-            Self::Hex => hex::encode(raw).into(),
+            Self::Hex => {
+                let mut digits = vec![0; 2 * raw.len()];
+                hex::encode_to_slice(raw, &mut digits).expect("each byte has two digits");
+                digits.into()
+            }
             Self::Json => {
                 let json = wire::parse_prefix(raw).map_or(&raw[..], |encoded| encoded.payload);
                 let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
