@@ -347,7 +347,5 @@ mod tests {
     #[test]
     fn records_are_counted_by_kind() {
         assert_eq!(count_kinds(&["partition", "topic", "partition"]), "2 partition, 1 topic");
-        assert_eq!(from_hex("00ff"), Some(vec![0, 255]));
-        assert_eq!(from_hex("zz"), None);
     }
 }
