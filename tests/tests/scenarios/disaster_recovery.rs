@@ -1,15 +1,16 @@
 //! Restores from the tiered storage of a lost cluster, alone or together with a backup.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use serde_json::json;
-use vltava_tests::Cluster;
 use vltava_tests::fixtures::backups::{
     assert_fails, backup, directory, numbered, positions, produce, records, report,
 };
 use vltava_tests::fixtures::scheduled_delivery::{ORDERS, eventually, now_ms, single};
 use vltava_tests::fixtures::support::create;
 use vltava_tests::fixtures::tiered_storage::{QUICK, TIERED};
+use vltava_tests::{Cluster, ClusterOptions, Role};
 
 use crate::backups::files;
 
@@ -171,6 +172,42 @@ fn deleted_topics_are_restored_by_name_also_where_compaction_is_the_default() {
     backup(&new, "restore", &url, &["--topic", "earlier,orders"]).ok();
     assert_eq!(["earlier", ORDERS].map(|topic| records(&new, topic).len()), [5, 5]);
     assert_eq!(positions(&new, "billing"), [(ORDERS.to_owned(), 0, 2)]);
+}
+
+#[test]
+fn a_topic_that_is_deleted_during_an_export_keeps_its_positions() {
+    let (_dir, url) = directory();
+    let extra = format!(
+        "{QUICK}remote.log.storage.url = {url:?}\nremote.log.catalog.interval.ms = 100\nbroker.session.timeout.ms = 60000\n\
+         offsets.topic.num.partitions = 4\noffsets.topic.replication.factor = 1"
+    );
+    let old = Cluster::with(ClusterOptions {
+        nodes: vec![Role::Both, Role::Broker],
+        extra,
+        ..ClusterOptions::default()
+    });
+    // One for each partition of the offsets.
+    let groups = ["a", "b", "c", "d"];
+    create(&old, ORDERS, 1, 1, TIERED);
+    upload(&old, ORDERS, 0..5);
+    for group in groups {
+        old.cli(&["groups", "reset-offsets", group, "--topic", ORDERS, "--to-offset", "2"]).ok();
+    }
+    wait_catalog(&old, &url);
+
+    // The next export lists the topic, and then waits for this coordinator. Nothing shows that it has begun.
+    old.pause(2);
+    std::thread::sleep(Duration::from_secs(1));
+    old.cli(&["topics", "delete", ORDERS, "--yes"]).ok();
+    old.resume(2);
+    wait_catalog(&old, &url);
+    drop(old);
+
+    let new = tiered(&url, "");
+    backup(&new, "restore", &url, &["--topic", ORDERS]).ok();
+    for group in groups {
+        assert_eq!(positions(&new, group), [(ORDERS.to_owned(), 0, 2)], "{group}");
+    }
 }
 
 #[test]

@@ -8,7 +8,7 @@ use prost::Message;
 use tokio::time::Instant;
 use vltava_broker_core::peers::Route;
 use vltava_broker_core::remote_store::{CatalogStatus, RemoteStore};
-use vltava_broker_core::requests::{Caller, target};
+use vltava_broker_core::requests::{Caller, schema_log, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_model::{ErrorCode, Level, PartitionIndex, Refusal, TopicId};
 use vltava_proto::v1::{Catalog, CatalogGroup, ExportCatalogRequest, ExportGroupsRequest};
@@ -93,7 +93,7 @@ async fn save(
     for partition in 0..exported.group_partitions {
         catalog.groups.extend(groups_of(groups, partition).await?);
     }
-    groups.state.read_index.catch_up().await;
+    schema_log::confirm_metadata(&groups.state).await?;
     let image = groups.state.image();
     omit_deleted_topics(&mut catalog, |id| {
         TopicId::from_slice(id).is_some_and(|id| image.topic(id).is_some())
