@@ -22,8 +22,8 @@ pub struct HaltedReplicas {
 #[derive(Clone, Copy)]
 struct Halt {
     leader_epoch: LeaderEpoch,
-    /// Whether the leader lacks committed records, and no other replica is known to have followed it.
-    refutes_leader: bool,
+    /// Whether the leader lacks committed records that the follower has.
+    is_ahead: bool,
     /// Whether other replicas have followed such a leader. Both histories may then have acknowledged records, also
     /// after those replicas have left the ISR.
     is_outvoted: bool,
@@ -45,7 +45,7 @@ impl HaltedReplicas {
         };
         let mut halts = lock(&self.halts);
         let is_outvoted = state.isr.len() > 1 || halts.get(&partition).is_some_and(|halt| halt.is_outvoted);
-        halts.insert(partition, Halt { leader_epoch, refutes_leader: is_ahead && !is_outvoted, is_outvoted });
+        halts.insert(partition, Halt { leader_epoch, is_ahead, is_outvoted });
         self.changed.notify_one();
     }
 
@@ -57,6 +57,11 @@ impl HaltedReplicas {
         halts.iter().filter(|(of, halt)| is_current(**of, halt)).map(|(of, _)| *of).collect()
     }
 
+    /// Whether the follower has halted because its leader lacks committed records.
+    pub fn is_ahead(&self, partition: TopicPartition) -> bool {
+        lock(&self.halts).get(&partition).is_some_and(|halt| halt.is_ahead)
+    }
+
     pub fn release(&self, partition: TopicPartition) {
         lock(&self.halts).remove(&partition);
     }
@@ -65,7 +70,8 @@ impl HaltedReplicas {
     pub fn reports(&self, image: &Image) -> Vec<DamageReport> {
         let report = |(partition, halt): (&TopicPartition, &Halt)| {
             let state = image.partition(*partition)?;
-            let is_due = halt.refutes_leader
+            let is_due = halt.is_ahead
+                && !halt.is_outvoted
                 && state.leader_epoch == halt.leader_epoch
                 && state.isr.len() == 1
                 && image.level() >= Level::REVERT_DETECTION;

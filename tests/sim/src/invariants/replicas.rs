@@ -267,7 +267,8 @@ impl Replicas {
         for partition in broker.halted.current(&image) {
             let Some(state) = image.partition(partition) else { continue };
             let refutation = Refutation { process, partition, epoch: state.leader_epoch };
-            if state.leader.is_some_and(|leader| !self.has_all_committed(leader, partition))
+            if broker.halted.is_ahead(partition)
+                && state.leader.is_some_and(|leader| !self.has_all_committed(leader, partition))
                 && !self.refutations.contains(&refutation)
             {
                 self.refutations.push(refutation);
