@@ -4,6 +4,7 @@
 
 #![warn(missing_docs)]
 
+mod catalog;
 pub mod codec;
 pub mod diagnostics;
 mod endpoint;

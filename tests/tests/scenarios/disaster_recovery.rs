@@ -1,5 +1,6 @@
 //! Restores from the tiered storage of a lost cluster, alone or together with a backup.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -175,8 +176,8 @@ fn deleted_topics_are_restored_by_name_also_where_compaction_is_the_default() {
 }
 
 #[test]
-fn a_topic_that_is_deleted_during_an_export_keeps_its_positions() {
-    let (_dir, url) = directory();
+fn topics_that_come_or_go_during_an_export_are_restored_whole() {
+    let (dir, url) = directory();
     let extra = format!(
         "{QUICK}remote.log.storage.url = {url:?}\nremote.log.catalog.interval.ms = 100\nbroker.session.timeout.ms = 60000\n\
          offsets.topic.num.partitions = 4\noffsets.topic.replication.factor = 1"
@@ -188,25 +189,45 @@ fn a_topic_that_is_deleted_during_an_export_keeps_its_positions() {
     });
     // One for each partition of the offsets.
     let groups = ["a", "b", "c", "d"];
-    create(&old, ORDERS, 1, 1, TIERED);
-    upload(&old, ORDERS, 0..5);
-    for group in groups {
-        old.cli(&["groups", "reset-offsets", group, "--topic", ORDERS, "--to-offset", "2"]).ok();
+    let create_on_keeper = |topic| {
+        let configs = TIERED.iter().flat_map(|config| ["--config", config]);
+        old.cli(&Vec::from_iter(
+            ["topics", "create", topic, "--replica-assignment", "1"].into_iter().chain(configs),
+        ))
+        .ok();
+        upload(&old, topic, 0..5);
+    };
+    for topic in ["deleted", "undeleted"] {
+        create_on_keeper(topic);
+        for group in groups {
+            old.cli(&["groups", "reset-offsets", group, "--topic", topic, "--to-offset", "2"]).ok();
+        }
     }
+    old.cli(&["topics", "delete", "undeleted", "--yes"]).ok();
     wait_catalog(&old, &url);
 
-    // The next export lists the topic, and then waits for this coordinator. Nothing shows that it has begun.
+    // The next export waits for this coordinator. Nothing shows that it has begun.
     old.pause(2);
     std::thread::sleep(Duration::from_secs(1));
-    old.cli(&["topics", "delete", ORDERS, "--yes"]).ok();
+    old.cli(&["topics", "delete", "deleted", "--yes"]).ok();
+    old.cli(&["topics", "undelete", "undeleted"]).ok();
+    create_on_keeper("created");
+    let earlier = files(dir.path(), "catalog");
     old.resume(2);
     wait_catalog(&old, &url);
     drop(old);
+    // The cluster is lost right after that export.
+    let later =
+        BTreeSet::from_iter(files(dir.path(), "catalog").into_iter().filter(|it| !earlier.contains(it)));
+    later.iter().skip(1).try_for_each(std::fs::remove_file).unwrap();
 
     let new = tiered(&url, "");
-    backup(&new, "restore", &url, &["--topic", ORDERS]).ok();
+    backup(&new, "restore", &url, &[]).ok();
+    backup(&new, "restore", &url, &["--topic", "deleted"]).ok();
+    assert_eq!(records(&new, "created").len(), 5);
+    let expected = ["deleted", "undeleted"].map(|topic| (topic.to_owned(), 0, 2));
     for group in groups {
-        assert_eq!(positions(&new, group), [(ORDERS.to_owned(), 0, 2)], "{group}");
+        assert_eq!(positions(&new, group), expected, "{group}");
     }
 }
 

@@ -1,10 +1,11 @@
 //! The positions of groups, at their coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, target};
+use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, may, target};
 use vltava_coordinator::{Coordinator, GroupId, OffsetAndMetadata, OffsetKey};
-use vltava_metadata::Image;
+use vltava_metadata::{Image, TopicImage};
 use vltava_model::{ErrorCode, Offset, OffsetRanges, PartitionIndex, Refusal, TopicId, TopicPartition};
 use vltava_proto::v1::{
     CatalogGroup, ExportGroupsRequest, ExportGroupsResponse, GroupPosition, ImportGroupResponse,
@@ -27,9 +28,13 @@ pub async fn export(
     let topics = request.topic_ids.iter().map(|id| topic_id(id)).collect::<Result<BTreeSet<_>, _>>()?;
     let image = state.image();
     let known = image.clone();
+    let describable = |it: &&Arc<TopicImage>| may(caller, Operation::Describe, &Resource::Topic(&it.name));
+    let deleted = image.stored_topics().filter(|it| request.with_deleted_topics && it.is_deleted());
+    let deleted: BTreeSet<TopicId> = deleted.filter(describable).map(|it| it.id).collect();
     let (job, response) = Job::new(move |turn: &mut Turn<'_>| {
         let is_wanted = |id| {
-            known.topic(id).is_some_and(|it| !it.is_internal) && (topics.is_empty() || topics.contains(&id))
+            (known.topic(id).is_some_and(|it| !it.is_internal) || deleted.contains(&id))
+                && (topics.is_empty() || topics.contains(&id))
         };
         let all = turn.groups.list().map(|group| describe(turn.groups, &known, &group.id, is_wanted));
         all.filter(|group| !group.positions.is_empty()).collect::<Vec<_>>()
@@ -52,7 +57,7 @@ pub async fn export(
         authorise(caller, Operation::Describe, &Resource::Group(&group.group_id))?;
         topics.extend(group.positions.iter().filter_map(|it| TopicId::from_slice(&it.topic_id)));
     }
-    for id in topics {
+    for id in topics.into_iter().filter(|id| image.topic(*id).is_some()) {
         target::topic(state, &image, caller, Operation::Describe, TopicRef::with_id(id))?;
     }
     Ok(ExportGroupsResponse { groups: found })
@@ -66,9 +71,11 @@ pub(crate) fn describe(
 ) -> CatalogGroup {
     let mut positions: BTreeMap<TopicPartition, GroupPosition> = BTreeMap::new();
     for (key, committed) in groups.all_committed(id) {
-        // An offset of an earlier topic of that name does not count.
-        let topic =
-            image.topic_named(&key.topic).filter(|topic| committed.topic_id.is_none_or(|id| id == topic.id));
+        // The name may be another topic's by now.
+        let topic = match committed.topic_id {
+            Some(id) => image.stored_topic(id),
+            None => image.topic_named(&key.topic),
+        };
         if let Some(topic) = topic {
             let position = positions.entry(topic.topic_partition(key.partition)).or_default();
             (position.offset, position.metadata) = (committed.offset.get(), committed.metadata.to_string());

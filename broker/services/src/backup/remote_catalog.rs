@@ -8,9 +8,9 @@ use prost::Message;
 use tokio::time::Instant;
 use vltava_broker_core::peers::Route;
 use vltava_broker_core::remote_store::{CatalogStatus, RemoteStore};
-use vltava_broker_core::requests::{Caller, schema_log, target};
+use vltava_broker_core::requests::{Caller, target};
 use vltava_broker_core::state::BrokerState;
-use vltava_model::{ErrorCode, Level, PartitionIndex, Refusal, TopicId};
+use vltava_model::{ErrorCode, Level, PartitionIndex, Refusal};
 use vltava_proto::v1::{Catalog, CatalogGroup, ExportCatalogRequest, ExportGroupsRequest};
 use vltava_remote_log::StoreError;
 use vltava_remote_log::catalog::{CatalogSummary, Catalogs};
@@ -86,19 +86,17 @@ async fn save(
     saved: Option<Catalog>,
 ) -> Result<Catalog, SaveError> {
     let (cluster, created_ms) = (groups.state.cluster_id(), groups.state.clock.now_ms());
+    let mut exported_groups = Vec::new();
+    for partition in 0..OFFSETS.find(&groups.state.image()).map_or(0, |topic| topic.partition_count()) {
+        exported_groups.extend(groups_of(groups, partition).await?);
+    }
+    let schemas = snapshots::export(&groups.state, &Caller::node()).await?;
+    // The topics come last: a restore takes an unlisted topic for deleted if it is older than the catalog.
     let request =
         ExportCatalogRequest { topics: Vec::new(), with_passwords: remote.config.catalog_has_passwords };
-    let exported = catalog::export(schedules, &Caller::node(), request).await?;
-    let mut catalog = exported.catalog.unwrap_or_default();
-    for partition in 0..exported.group_partitions {
-        catalog.groups.extend(groups_of(groups, partition).await?);
-    }
-    schema_log::confirm_metadata(&groups.state).await?;
-    let image = groups.state.image();
-    omit_deleted_topics(&mut catalog, |id| {
-        TopicId::from_slice(id).is_some_and(|id| image.topic(id).is_some())
-    });
-    catalog.schemas = snapshots::export(&groups.state, &Caller::node()).await?;
+    let mut catalog = catalog::export(schedules, &Caller::node(), request).await?.catalog.unwrap_or_default();
+    catalog.add_groups(exported_groups);
+    catalog.schemas = schemas;
     if saved.as_ref() != Some(&catalog) {
         identity::check_writable(&groups.state, remote).await?;
         let summary = CatalogSummary {
@@ -118,19 +116,9 @@ async fn save(
     Ok(catalog)
 }
 
-/// A topic that was deleted during the export may have lost its groups' positions. A restore takes both from the newest
-/// catalog that lists the topic, so this one must not.
-fn omit_deleted_topics(catalog: &mut Catalog, exists: impl Fn(&[u8]) -> bool) {
-    let deleted = catalog.topics.extract_if(.., |topic| !exists(&topic.topic_id));
-    catalog.omitted_topic_ids.extend(deleted.map(|topic| topic.topic_id));
-    catalog.groups.retain_mut(|group| {
-        group.positions.retain(|position| exists(&position.topic_id));
-        !group.positions.is_empty()
-    });
-}
-
 async fn groups_of(groups: &GroupCoordinators, partition: u32) -> Result<Vec<CatalogGroup>, Refusal> {
-    let (state, request) = (&groups.state, ExportGroupsRequest { partition, topic_ids: Vec::new() });
+    let (state, request) =
+        (&groups.state, ExportGroupsRequest { partition, topic_ids: Vec::new(), with_deleted_topics: true });
     let topic =
         OFFSETS.find(&state.image()).map(|topic| topic.topic_partition(PartitionIndex::new(partition)));
     let topic = topic.ok_or_else(|| {
@@ -141,33 +129,4 @@ async fn groups_of(groups: &GroupCoordinators, partition: u32) -> Result<Vec<Cat
     let remote =
         async |route: Route, request: ExportGroupsRequest| route.backup().export_groups(request).await;
     Ok(state.peers.dispatch(node, RESPONSE_TIMEOUT, request, local, remote).await?.groups)
-}
-
-#[cfg(test)]
-mod tests {
-    use vltava_proto::v1::{CatalogTopic, GroupPosition};
-
-    use super::*;
-
-    fn catalog(topics: &[u8], omitted: &[u8], groups: &[&[u8]]) -> Catalog {
-        let topic = |id: &u8| CatalogTopic { topic_id: vec![*id].into(), ..Default::default() };
-        let position = |id: &u8| GroupPosition { topic_id: topic(id).topic_id, ..Default::default() };
-        let group = |ids: &&[u8]| CatalogGroup {
-            positions: ids.iter().map(position).collect(),
-            ..Default::default()
-        };
-        Catalog {
-            topics: topics.iter().map(topic).collect(),
-            omitted_topic_ids: omitted.iter().map(|id| topic(id).topic_id).collect(),
-            groups: groups.iter().map(group).collect(),
-            ..Default::default()
-        }
-    }
-
-    #[test]
-    fn a_topic_that_is_deleted_during_the_export_is_omitted_with_its_positions() {
-        let mut exported = catalog(&[1, 2], &[3], &[&[1, 2], &[2]]);
-        omit_deleted_topics(&mut exported, |id| id == [1]);
-        assert_eq!(exported, catalog(&[1], &[3, 2], &[&[1]]));
-    }
 }

@@ -76,8 +76,13 @@ impl<'a> QueueReader<'a> {
             return Err(ReadError::fatal(error.message));
         }
         for partition in listing.covered {
-            let response =
-                admin.export_groups(ExportGroupsRequest { partition, topic_ids: topic_ids.clone() }).await?;
+            let response = admin
+                .export_groups(ExportGroupsRequest {
+                    partition,
+                    topic_ids: topic_ids.clone(),
+                    with_deleted_topics: false,
+                })
+                .await?;
             let shares = response.groups.into_iter().filter(|group| group.is_share_group);
             queues.extend(shares.map(|group| (group.group_id.clone(), self.positions(group))));
         }

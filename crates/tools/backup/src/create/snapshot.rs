@@ -30,7 +30,8 @@ impl Snapshot {
         let named = before.topics.iter().filter(|_| !options.topics.is_empty());
         let topic_ids: Vec<_> = named.map(|topic| topic.topic_id.clone()).collect();
         let groups = try_each(0..first.group_partitions, REQUESTS_AT_ONCE, async |partition| {
-            let request = ExportGroupsRequest { partition, topic_ids: topic_ids.clone() };
+            let request =
+                ExportGroupsRequest { partition, topic_ids: topic_ids.clone(), with_deleted_topics: true };
             let exported = job.retry(async || admin.export_groups(request.clone()).await).await;
             let what = format!("the groups of __consumer_offsets-{partition} cannot be read");
             match exported.map_err(|error| error.within(what)) {
@@ -49,7 +50,7 @@ impl Snapshot {
         catalog.topics.retain(|topic| !options.excluded_topics.contains(&topic.name));
         for exported in groups {
             match exported {
-                Ok(exported) => catalog.groups.extend(exported.groups),
+                Ok(exported) => catalog.add_groups(exported.groups),
                 Err(error) => omissions.gaps.push(error.to_string()),
             }
         }
