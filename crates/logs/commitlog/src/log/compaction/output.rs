@@ -118,7 +118,7 @@ impl SegmentWriter {
     /// the offsets left out before, so that each epoch begins where it did. Likewise below the log start: the
     /// log's first batch must not begin earlier than it did, because the leader has told followers to begin
     /// there.
-    fn close_epoch(&mut self, batch: &Batch) -> Result<(), SegmentError> {
+    pub(super) fn close_epoch(&mut self, batch: &Batch) -> Result<(), SegmentError> {
         let header = batch.header();
         if self.epoch != header.leader_epoch && self.next < header.base_offset {
             self.epoch = self.epoch.or(header.leader_epoch);

@@ -503,11 +503,12 @@ impl Compactor {
         // A batch without records is from an earlier pass. Unless it is a producer's newest, the next batch
         // can cover its offsets.
         let is_left_over = header.record_count == 0 && !keeps_producer;
-        let follows = group.output.end() == header.base_offset;
+        group.output.close_epoch(batch).map_err(write_error)?;
+        let stays_in_place = keeps_producer || group.output.end() == header.base_offset;
         // The transaction has ended. A replica that copies this batch may get the next ones from a replica
         // without the marker.
         let was_transactional = header.is_transactional;
-        if removed == 0 && new_horizon.is_none() && follows && !is_left_over && !was_transactional {
+        if removed == 0 && new_horizon.is_none() && stays_in_place && !is_left_over && !was_transactional {
             return group.output.keep(batch).map_err(write_error);
         }
         group.removed += removed;

@@ -341,6 +341,31 @@ fn the_newest_batch_of_every_producer_is_still_known() {
 }
 
 #[test]
+fn a_whole_batch_that_stays_in_its_place_keeps_its_bytes() {
+    let stamp =
+        ProducerStamp { id: ProducerId::new(1), epoch: ProducerEpoch::new(0), base_sequence: Sequence::ZERO };
+    let anonymous = || BatchBuilder::new(Compression::None);
+    // Neither a producer's newest batch nor an epoch's first one covers the removed offsets before it.
+    for (mut builder, epoch) in [(anonymous().producer(stamp), 1), (anonymous(), 2)] {
+        let mut log = open(&MemoryStorage::new(), RecoveryInput::default());
+        append(&mut log, 1, &[("replaced", Some("v"))]);
+        // Writing a scheduled batch again would reset these timestamps.
+        for (timestamp_ms, key) in [(1, b"a"), (2, b"b")] {
+            builder.append(timestamp_ms, Some(key), Some(b"v"), &[]).unwrap();
+        }
+        let whole = positioned(builder, 1, epoch).with_due_time(5, 9);
+        log.append(&whole, 5).unwrap();
+        while log.active().base() < Offset::new(5) {
+            append(&mut log, epoch, &[("replaced", Some("v"))]);
+        }
+        compact(&mut log, settings(0));
+        let compacted = batches(&log);
+        assert_eq!(compacted[0].header().record_count, 0);
+        assert_eq!(compacted[1].bytes(), whole.bytes(), "epoch {epoch}");
+    }
+}
+
+#[test]
 fn a_producers_empty_batch_is_removed_once_it_writes_again() {
     let storage = MemoryStorage::new();
     let mut log = open(&storage, RecoveryInput::default());
