@@ -29,7 +29,6 @@ FILES = {"avro": "order.avsc", "json": "order.json", "protobuf": "shop/order.pro
 RECORD = {"id": 7, "items": ["boots", "čaj"], "address": {"city": "Plzeň"}}
 SECURITY = """
 listener.security.protocol.map = ["SCHEMA_REGISTRY:SASL_PLAINTEXT"]
-schema.registry.enable = true
 sasl.enabled.mechanisms = "PLAIN"
 authorizer.class.name = "StandardAuthorizer"
 super.users = "User:ANONYMOUS"

@@ -9,8 +9,6 @@ pub fn node(keystore: &str) -> String {
         r#"# Put these lines at the top of the node's config file, and {AUTHORITY} and {keystore} beside it.
 # Nodes and administrators show certificates; users log in with passwords, and may do what `vltava acls` allows them.
 listener.security.protocol.map = ["KAFKA:SASL_SSL", "GRPC:SASL_SSL", "CONTROLLER:SSL", "HTTP:SSL", "SCHEMA_REGISTRY:SASL_SSL"]
-# This has an effect only if `listeners` has a SCHEMA_REGISTRY entry.
-schema.registry.enable = true
 ssl.keystore.location = "{keystore}"
 ssl.truststore.location = "{AUTHORITY}"
 ssl.client.auth = "required"

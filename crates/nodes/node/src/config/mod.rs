@@ -9,7 +9,7 @@
 //! | `source`, `variables` | raw values from TOML and from environment variables |
 //! | `property`, `address`, `units` | the types of values, and their checks |
 //! | `build`, `groups`, `transactions`, `tiering`, `network`, `security` | checks of values against each other |
-//! | `grpc_listeners`, `registry_listener` | what a listener of a given name serves |
+//! | `listener_roles` | what a listener of a given name serves |
 //! | `protection` | security that environment variables ask for, and the node lacks |
 //! | `identity` | the cluster's id, and variables that describe another node |
 //! | `budgets` | the division of memory |
@@ -27,15 +27,14 @@ mod effective;
 mod error;
 mod file;
 mod groups;
-mod grpc_listeners;
 mod identity;
 mod kafka;
+mod listener_roles;
 mod names;
 mod network;
 mod property;
 mod protection;
 mod reference;
-mod registry_listener;
 mod schema_registry;
 mod security;
 mod shared;

@@ -75,7 +75,7 @@ impl SecurityConfig {
         let has_users = self.listeners.values().any(|listener| listener.protocol.has_logins());
         (has_users && !has_certificates).then_some(
             "SCHEMA_REGISTRY accepts clients without authentication, unlike other listeners: add \
-             \"SCHEMA_REGISTRY:SASL_SSL\" to `listener.security.protocol.map`, and set `schema.registry.enable = true`",
+             \"SCHEMA_REGISTRY:SASL_SSL\" to `listener.security.protocol.map`",
         )
     }
 }
@@ -140,7 +140,6 @@ impl ConfigBuilder {
             listeners: secured,
         };
         self.check_node_permissions(&config, warnings);
-        warnings.extend(self.registry_listener_warning());
         warnings.extend(config.schema_registry_warning().map(str::to_owned));
         if !config.metrics_open && http == Some(SecurityProtocol::Plaintext) {
             warnings.push(

@@ -101,7 +101,7 @@ const PROPERTIES: &[Property] = &[
         "Whether the HTTP listener serves the [web console](../operating/console.md). On a cluster with authentication, the console asks for a user and password."),
     property("console.changes.enable", Network, PropertyKind::Boolean, Words("true for authenticated users"), "true",
         "Whether the [console](../operating/console.md#changes) can change topics, configs and offsets, and produce records. Without authentication, `true` allows this for anyone who can reach the console."),
-    property("schema.registry.enable", Network, PropertyKind::Boolean, Words("true, unless the listener is in the protocol map"), "true",
+    property("schema.registry.enable", Network, PropertyKind::Boolean, Value("true"), "false",
         "Whether a listener named SCHEMA_REGISTRY serves the [schema registry](../operating/schema-registry.md). Otherwise it serves Kafka clients. This property opens no port."),
     property("schema.registry.url", Network, PropertyKind::Text, Words("none"), "\"https://registry.example.com:8081\"",
         "The comma-separated URLs of a Confluent-compatible schema registry, which the console uses to [decode](../developing/record-formats.md) Avro, Protobuf and JSON Schema records."),

@@ -356,23 +356,20 @@ fn the_schema_registry_needs_its_own_listener_on_a_broker() {
     assert!(error.contains("SCHEMA_REGISTRY listener, and this node is not a broker"), "{error}");
     for (secured, warning) in [("KAFKA", "without authentication"), ("SCHEMA_REGISTRY", "HTTP has no SCRAM")]
     {
-        let map = format!(
-            "schema.registry.enable = true\nlistener.security.protocol.map = [\"{secured}:SASL_PLAINTEXT\"]"
-        );
+        let map = format!("listener.security.protocol.map = [\"{secured}:SASL_PLAINTEXT\"]");
         let warnings = with(&format!("{map}\nsasl.enabled.mechanisms = \"SCRAM-SHA-512\"")).unwrap().warnings;
         assert!(warnings.concat().contains(warning), "{warnings:?}");
     }
 }
 
 #[test]
-fn an_earlier_kafka_listener_named_schema_registry_keeps_serving_kafka_clients() {
-    let earlier = r#"listeners = ["GRPC://h:2", "CONTROLLER://127.0.0.1:7093", "SCHEMA_REGISTRY://h:8081"]
+fn a_listener_named_schema_registry_serves_kafka_clients_only_if_the_registry_is_disabled() {
+    let mapped = r#"listeners = ["GRPC://h:2", "CONTROLLER://127.0.0.1:7093", "SCHEMA_REGISTRY://h:8081"]
 listener.security.protocol.map = ["SCHEMA_REGISTRY:PLAINTEXT"]"#;
-    let config = parse(&format!("{MINIMAL}\n{earlier}")).unwrap();
-    assert!(config.advertised.get(&ListenerName::Kafka("SCHEMA_REGISTRY".into())).is_some());
-    assert!(config.warnings.concat().contains("schema.registry.enable"), "{:?}", config.warnings);
-    let config = parse(&format!("{MINIMAL}\n{earlier}\nschema.registry.enable = true")).unwrap();
+    let config = parse(&format!("{MINIMAL}\n{mapped}")).unwrap();
     assert!(config.advertised.get(&ListenerName::SchemaRegistry).is_some());
+    let config = parse(&format!("{MINIMAL}\n{mapped}\nschema.registry.enable = false")).unwrap();
+    assert!(config.advertised.get(&ListenerName::Kafka("SCHEMA_REGISTRY".into())).is_some());
 }
 
 #[test]

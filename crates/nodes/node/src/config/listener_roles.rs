@@ -1,4 +1,4 @@
-//! Decides which listeners serve gRPC clients. A name alone cannot say so, because any name may belong to a Kafka
+//! Decides what a listener serves. A name alone cannot say so, because any name may belong to a Kafka
 //! listener of an existing config.
 
 use super::Roles;
@@ -8,6 +8,18 @@ use super::build::ConfigBuilder;
 const NAMES: &str = "grpc.listener.names";
 
 impl ConfigBuilder {
+    /// What a parsed name means in this config.
+    pub(super) fn listener_name(&self, name: ListenerName) -> ListenerName {
+        let is_registry_disabled = self.boolean("schema.registry.enable") == Some(false);
+        match name {
+            ListenerName::SchemaRegistry if is_registry_disabled => {
+                ListenerName::Kafka(name.as_str().to_owned().into())
+            }
+            name if self.is_client_grpc(&name) => ListenerName::ClientGrpc(name.as_str().to_owned().into()),
+            name => name,
+        }
+    }
+
     /// Whether `grpc.listener.names` has this name.
     pub(super) fn is_client_grpc(&self, name: &ListenerName) -> bool {
         !ListenerName::ALL.contains(name)
