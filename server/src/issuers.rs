@@ -27,7 +27,6 @@ impl Issuers {
             let Some(tokens) = listener.tokens.clone() else { continue };
             let mut source: KeySource = tokens.keys.parse()?;
             source.web = tokens.web;
-            source.node_truststore = tokens.node_truststore;
             source.token_file = tokens.token_file;
             let mut sharing = config.listeners.values().filter(|other| other.tokens == listener.tokens);
             let settings = TokenSettings {

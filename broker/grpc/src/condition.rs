@@ -283,7 +283,6 @@ fn signing_keys(issuer: &vltava_access::Issuer) -> v1::SigningKeys {
         max_age_ms: issuer.settings.max_age.as_millis() as u64,
         error: status.error.unwrap_or_default(),
         is_required: issuer.settings.is_required,
-        uses_node_truststore: status.uses_node_truststore,
     }
 }
 

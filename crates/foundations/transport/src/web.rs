@@ -10,9 +10,8 @@ use crate::Pem;
 /// How the servers of one purpose are reached. Nothing is taken from the environment's proxy variables.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct WebOptions {
-    /// Replaces the system's CAs, unless `keeps_system_authorities` is set.
+    /// Replaces the system's CAs.
     pub truststore: Option<Pem>,
-    pub keeps_system_authorities: bool,
     /// The client's private key and certificate chain.
     pub keystore: Option<Pem>,
     pub proxy: Option<ProxyAddress>,

@@ -152,11 +152,10 @@ impl WebClient {
 
     /// Rereads changed files, because a node outlives its certificates.
     async fn tls(&self, has_credentials: bool) -> Result<ClientConfig, WebError> {
-        let WebOptions { truststore, keeps_system_authorities, keystore, .. } = self.options.clone();
+        let WebOptions { truststore, keystore, .. } = self.options.clone();
         let loaded = self.tls.get().cloned();
         let load = tokio::task::spawn_blocking(move || match loaded {
             Some(tls) => tls.refresh().map(|_| tls),
-            None if keeps_system_authorities => ClientTls::for_web(truststore),
             None => ClientTls::new(ClientTlsOptions { keystore, truststore, check_name: true }),
         });
         let tls = load.await.map_err(|error| WebError::Connect(error.to_string()))?;

@@ -50,7 +50,6 @@ struct KeyState {
     /// When the latest finished read began.
     attempted_at: Option<Instant>,
     error: Option<String>,
-    uses_node_truststore: bool,
 }
 
 pub struct KeyStatus {
@@ -58,7 +57,6 @@ pub struct KeyStatus {
     pub age: Option<Duration>,
     /// Why the latest read failed.
     pub error: Option<String>,
-    pub uses_node_truststore: bool,
 }
 
 impl Issuer {
@@ -69,11 +67,7 @@ impl Issuer {
 
     pub fn status(&self) -> KeyStatus {
         let state = self.state.borrow();
-        KeyStatus {
-            age: self.age(&state),
-            error: state.error.clone(),
-            uses_node_truststore: state.uses_node_truststore,
-        }
+        KeyStatus { age: self.age(&state), error: state.error.clone() }
     }
 
     fn age(&self, state: &KeyState) -> Option<Duration> {
@@ -150,17 +144,8 @@ impl Issuer {
     }
 
     async fn read(&self) -> Result<(), String> {
-        let source = &self.settings.source;
-        let read = source.read().await.map_err(|error| error.to_string())?;
-        if read.uses_node_truststore && !self.state.borrow().uses_node_truststore {
-            tracing::warn!(
-                %source,
-                "the identity provider's CA is in ssl.truststore.location, so it can also issue certificates for super \
-                 users: move it to sasl.oauthbearer.jwks.endpoint.ssl.truststore.location"
-            );
-        }
-        self.state.send_modify(|state| state.uses_node_truststore = read.uses_node_truststore);
-        self.replace(StoredKeys::new(&self.settings, read.text, SystemTime::now()))
+        let document = self.settings.source.read().await.map_err(|error| error.to_string())?;
+        self.replace(StoredKeys::new(&self.settings, document, SystemTime::now()))
     }
 
     /// A set without usable keys replaces the earlier ones too, because the provider has withdrawn those.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use vltava_security::sasl::jwks::MAX_DOCUMENT;
 use vltava_threads::{joined, offload};
-use vltava_transport::{Pem, WebAddress, WebOptions};
+use vltava_transport::{WebAddress, WebOptions};
 use vltava_web::{WebClient, WebError};
 
 /// The time limit for the issuer's response.
@@ -20,15 +20,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct KeySource {
     location: Location,
     pub web: WebOptions,
-    /// It is tried if the system's CAs do not verify the provider, as releases up to 0.5.0 had no other truststore.
-    pub node_truststore: Option<Pem>,
+
     /// A bearer token for the provider. It is read for each request, because Kubernetes rotates it.
     pub token_file: Option<PathBuf>,
-}
-
-pub(crate) struct KeyDocument {
-    pub text: String,
-    pub uses_node_truststore: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -68,7 +62,7 @@ impl FromStr for KeySource {
             Some(path) => Location::File(path.into()),
             None => Location::Address(text.parse().map_err(|_| InvalidKeySource)?),
         };
-        Ok(Self { location, web: WebOptions::default(), node_truststore: None, token_file: None })
+        Ok(Self { location, web: WebOptions::default(), token_file: None })
     }
 }
 
@@ -82,35 +76,20 @@ impl fmt::Display for KeySource {
 }
 
 impl KeySource {
-    pub(crate) async fn read(&self) -> Result<KeyDocument, ReadError> {
+    pub(crate) async fn read(&self) -> Result<String, ReadError> {
         let address = match &self.location {
-            Location::File(path) => {
-                return Ok(KeyDocument { text: read_file(path).await?, uses_node_truststore: false });
-            }
+            Location::File(path) => return read_file(path).await,
             Location::Address(address) => address,
         };
-        let fetch = async |web| match tokio::time::timeout(RESPONSE_TIMEOUT, self.fetch(address, web)).await {
+        match tokio::time::timeout(RESPONSE_TIMEOUT, self.fetch(address)).await {
             Ok(Err(ReadError::Web(error @ WebError::Tls(_)))) => Err(ReadError::Untrusted(error)),
             result => result.unwrap_or(Err(ReadError::Timeout)),
-        };
-        match fetch(self.web.clone()).await {
-            Err(ReadError::Untrusted(_))
-                if self.web.truststore.is_none() && self.node_truststore.is_some() =>
-            {
-                let web = WebOptions {
-                    truststore: self.node_truststore.clone(),
-                    keeps_system_authorities: true,
-                    ..self.web.clone()
-                };
-                Ok(KeyDocument { text: fetch(web).await?, uses_node_truststore: true })
-            }
-            text => Ok(KeyDocument { text: text?, uses_node_truststore: false }),
         }
     }
 
     /// `address` has the keys, or an OpenID Connect discovery document that names them.
-    async fn fetch(&self, address: &WebAddress, web: WebOptions) -> Result<String, ReadError> {
-        let client = WebClient::new(web);
+    async fn fetch(&self, address: &WebAddress) -> Result<String, ReadError> {
+        let client = WebClient::new(self.web.clone());
         let authorization = match &self.token_file {
             Some(path) => Some(format!("Bearer {}", read_file(path).await?.trim())),
             None => None,
@@ -165,7 +144,7 @@ mod tests {
     async fn read(response: impl Into<Vec<u8>>) -> Result<String, String> {
         let (address, _server) = serve(response.into(), None).await;
         let source: KeySource = format!("http://{address}/keys").parse().unwrap();
-        source.read().await.map(|document| document.text).map_err(|error| error.to_string())
+        source.read().await.map_err(|error| error.to_string())
     }
 
     #[tokio::test]
@@ -193,17 +172,13 @@ mod tests {
         let source: KeySource = format!("https://{address}/keys").parse().unwrap();
         let discovery = format!("HTTP/1.1 200 OK\r\n\r\n{{\"jwks_uri\":\"{source}\"}}");
         let (address, _discovery) = serve(discovery.into(), None).await;
-        let read = async |own: Option<&Identity>, of_node: &Identity| {
+        let read = async |trusted: &Identity| {
             let mut source: KeySource = format!("http://{address}/").parse().unwrap();
-            source.web.truststore = own.map(Identity::truststore);
-            source.node_truststore = Some(of_node.truststore());
-            let document = source.read().await.map_err(|error| error.to_string())?;
-            assert_eq!(document.text, KEYS);
-            Ok::<_, String>(document.uses_node_truststore)
+            source.web.truststore = Some(trusted.truststore());
+            source.read().await.map_err(|error| error.to_string())
         };
-        assert_eq!(read(Some(&server), &other).await, Ok(false));
-        assert_eq!(read(None, &server).await, Ok(true));
-        let unknown = read(Some(&other), &server).await.unwrap_err();
+        assert_eq!(read(&server).await, Ok(KEYS.into()));
+        let unknown = read(&other).await.unwrap_err();
         assert!(unknown.contains("no authority of the truststore"), "{unknown}");
     }
 

@@ -39,16 +39,7 @@ pub(crate) fn warnings(conditions: &[BrokerCondition]) -> Vec<Problem> {
         let failing = broker.signing_keys.iter().filter(|keys| !keys.error.is_empty() && !is_refusing(keys));
         warnings.extend(failing.map(|keys| unreadable(broker.broker_id, keys)));
     }
-    if let Some(broker) =
-        conditions.iter().find(|it| it.signing_keys.iter().any(|keys| keys.uses_node_truststore))
-    {
-        let what = format!(
-            "broker {} has the identity provider's CA in ssl.truststore.location, so that CA can issue certificates for super users",
-            broker.broker_id
-        );
-        let remedy = "move the CA to sasl.oauthbearer.jwks.endpoint.ssl.truststore.location on every node";
-        warnings.push(Problem::new("shared-truststore", what, remedy));
-    }
+
     if let Some(count @ 1..) = conditions.iter().map(|it| it.inactive_group_acls).max() {
         let remedy = "set the cluster config sasl.oauthbearer.groups.claim.name, and add any ACL that `vltava acls list` \
                       shows for User:Group:NAME again for Group:NAME before you remove it";

@@ -60,7 +60,6 @@ impl Settings<'_> {
             truststore: store("truststore").or(certificates).or(self.ca_location("https.ca.location")?),
             keystore: store("keystore"),
             proxy: self.get(PROXY).map(str::parse).transpose().map_err(|error| self.invalid(PROXY, error))?,
-            ..WebOptions::default()
         };
         Ok(OAuthClient {
             url: url.parse().map_err(|error| self.invalid(TOKEN, error))?,

@@ -55,27 +55,6 @@ impl ClientTls {
         Ok(Self(Arc::new(settings)))
     }
 
-    /// For any server on the web: accepts the system's authorities, and those of `truststore`.
-    ///
-    /// # Errors
-    /// If the truststore can't be used, or there is no authority at all.
-    pub fn for_web(truststore: Option<Pem>) -> Result<Self, TlsError> {
-        let stores = Stores { keystore: None, truststore };
-        let settings = Reloadable::new(stores, |texts| {
-            let authorities = match (&texts.truststore, system_authorities()) {
-                (None, system) => system?,
-                (Some(own), system) => {
-                    let mut all = pem::truststore(own)?;
-                    // A machine without system authorities may still have a truststore.
-                    all.roots.extend(system.map(|system| system.roots).unwrap_or_default());
-                    all
-                }
-            };
-            Ok(ClientSettings::with(None, authorities, true))
-        })?;
-        Ok(Self(Arc::new(settings)))
-    }
-
     /// Reads changed files, which blocks; returns whether new connections use new settings. Does not watch
     /// the system's authorities.
     ///

@@ -56,7 +56,7 @@ impl Transport for HttpTransport {
 impl HttpTransport {
     pub fn new(options: RegistryOptions) -> Self {
         let RegistryOptions { truststore, keystore, proxy, .. } = options.clone();
-        let client = WebClient::new(WebOptions { truststore, keystore, proxy, ..WebOptions::default() });
+        let client = WebClient::new(WebOptions { truststore, keystore, proxy });
         Self { options, preferred: AtomicUsize::new(0), client }
     }
 

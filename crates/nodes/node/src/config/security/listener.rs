@@ -212,15 +212,6 @@ impl ConfigBuilder {
         }
     }
 
-    /// The authorities for listeners without their own.
-    pub(super) fn general_truststore(&self) -> Option<Pem> {
-        const FILE: &str = "ssl.truststore.location";
-        match self.values.contains_key(FILE) {
-            true => self.store_file(FILE, "ssl.truststore.password"),
-            false => self.text("ssl.truststore.certificates").map(Pem::Text),
-        }
-    }
-
     /// How users can log in to see `/metrics`. They send passwords and tokens with each request, like gRPC
     /// clients.
     pub(super) fn metrics_mechanisms(&self) -> Vec<Mechanism> {

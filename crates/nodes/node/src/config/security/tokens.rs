@@ -22,7 +22,6 @@ pub struct TokensConfig {
     /// `sasl.oauthbearer.jwks.endpoint.url`: a URL, or the path of a file.
     pub keys: String,
     pub web: WebOptions,
-    pub node_truststore: Option<Pem>,
     pub token_file: Option<PathBuf>,
     pub refresh: Duration,
     pub max_age: Duration,
@@ -44,12 +43,7 @@ impl ConfigBuilder {
         let certificates = of_provider("sasl.oauthbearer.jwks.endpoint.ssl.truststore.certificates")
             .and_then(|it| self.text(it));
         Some(TokensConfig {
-            web: WebOptions {
-                truststore: store.or(certificates.map(Pem::Text)),
-                proxy,
-                ..WebOptions::default()
-            },
-            node_truststore: self.general_truststore(),
+            web: WebOptions { truststore: store.or(certificates.map(Pem::Text)), proxy, keystore: None },
             token_file: of_provider("sasl.oauthbearer.jwks.endpoint.token.file").and_then(|it| self.path(it)),
             refresh: self.millis(name("sasl.oauthbearer.jwks.endpoint.refresh.ms")),
             max_age: self.millis(name("sasl.oauthbearer.jwks.max.age.ms")),
