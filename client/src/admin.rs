@@ -254,7 +254,7 @@ impl Admin {
     /// Describes log directories: their space, and the size of each replica. See [`DescribeLogDirsRequest`].
     ///
     /// # Errors
-    /// When no server responds; `UNSUPPORTED_VERSION` from a server of release 0.1.0.
+    /// When no server responds.
     pub async fn describe_log_dirs(
         &self,
         request: DescribeLogDirsRequest,

@@ -47,13 +47,12 @@ impl MetadataSelector {
 
     fn evaluate(&mut self, response: MetadataResponse) -> Option<MetadataResponse> {
         let offset = response.metadata_offset;
-        // Brokers of 0.1.0 respond before they have metadata, and report unknown topics without a session.
-        let is_current = offset > 0 && offset >= self.newest_seen && response.controller_id.is_some();
+        let is_current = offset >= self.newest_seen && response.controller_id.is_some();
         let has_topic_error = response.topics.iter().any(|topic| topic.error.is_some());
-        if is_current || (offset > 0 && offset >= self.newest_seen && !has_topic_error && !self.is_listing) {
+        if is_current || (offset >= self.newest_seen && !has_topic_error && !self.is_listing) {
             return Some(response);
         }
-        if has_topic_error || offset == 0 {
+        if has_topic_error {
             let message = "no reachable broker has current metadata";
             self.stale_error.get_or_insert_with(|| ClientError::new(ErrorCode::BrokerNotAvailable, message));
         } else if self.fallback.as_ref().is_none_or(|fallback| fallback.metadata_offset < offset) {
@@ -117,10 +116,7 @@ mod tests {
     #[test]
     fn a_possibly_stale_list_is_the_last_resort() {
         let mut selector = MetadataSelector::new(0, &[]);
-        assert_eq!(
-            selector.offer(Ok(MetadataResponse { controller_id: Some(1), ..Default::default() })),
-            None
-        );
+
         assert_eq!(selector.offer(Ok(response(5, None, true))), None);
         assert_eq!(selector.offer(Ok(response(4, None, true))), None);
         assert!(selector.has_fallback());

@@ -68,8 +68,7 @@ impl WorkStream {
         Ok(Self { requests, responses: response.into_inner(), has_dead_letter_topic, _slot: slot })
     }
 
-    /// Whether the group had a dead-letter topic when the stream was opened; `None` with a broker before
-    /// release 0.4.0.
+    /// Whether the group had a dead-letter topic when the stream was opened; `None` if the broker does not say.
     pub const fn has_dead_letter_topic(&self) -> Option<bool> {
         self.has_dead_letter_topic
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use vltava_client::{Admin, Client, ClientError, ClientOptions, ProducerOptions};
-use vltava_model::{ErrorCode, Level};
+use vltava_model::ErrorCode;
 use vltava_proto::status;
 use vltava_proto::v1::{ErrorDetail, MetadataResponse};
 
@@ -142,13 +142,6 @@ impl From<ClientError> for CliError {
         };
         Self::from_code(error.code(), format!("{}: {}{hint}", error.code(), error.message()))
     }
-}
-
-/// The error for a feature that a node's release or the cluster's feature level does not support.
-pub fn upgrade_required(feature: &str, level: Level) -> CliError {
-    CliError::failed(format!(
-        "{feature} requires feature level {level}: upgrade every node, then run `vltava upgrade finalize`"
-    ))
 }
 
 /// The error of a single resource in a response.

@@ -4,17 +4,16 @@ use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use vltava_client::{Admin, ClientError};
+use vltava_client::Admin;
 use vltava_health::healing::{EndedRepairStatus, HealingStatus, RepairStatus};
 use vltava_health::{duration_text, named_nodes};
 use vltava_model::configs::HealingMode;
 use vltava_model::configs::table::SELF_HEALING_MODE;
-use vltava_model::{ErrorCode, Level};
 use vltava_proto::v1::{AlterConfigsRequest, ConfigResource, ConfigTarget};
 
 use crate::client;
 use crate::context::Context;
-use crate::exit::{CliError, CliResult};
+use crate::exit::CliResult;
 use crate::output::{self, Rows, or_dash};
 use crate::text::one_line;
 use crate::times::time_text;
@@ -82,11 +81,11 @@ pub async fn run(args: HealingArgs, context: &Context) -> CliResult {
     let admin = client::admin(context)?;
     match args.command {
         HealingCommand::Status => {
-            let status = HealingStatus::from(admin.describe_healing().await.map_err(explain)?);
+            let status = HealingStatus::from(admin.describe_healing().await?);
             output::print(context.format, &status, status_text)
         }
         HealingCommand::Approve { brokers } => {
-            let approved = admin.approve_healing(brokers).await.map_err(explain)?;
+            let approved = admin.approve_healing(brokers).await?;
             let report = HealingApprovalReport { brokers: approved.broker_ids.into_iter().collect() };
             output::print(context.format, &report, approval_text)
         }
@@ -97,42 +96,20 @@ pub async fn run(args: HealingArgs, context: &Context) -> CliResult {
     }
 }
 
-/// Prints the status as JSON for a support bundle, and nothing if the cluster's release has no self-healing.
+/// Prints the status as JSON for a support bundle.
 pub async fn print_diagnostics(context: &Context) -> CliResult {
-    match client::admin(context)?.describe_healing().await {
-        Err(error) if error.code() == ErrorCode::UnsupportedVersion => Ok(()),
-        response => output::write_out(output::json(&HealingStatus::from(response?))?.as_bytes()),
-    }
+    let status = HealingStatus::from(client::admin(context)?.describe_healing().await?);
+    output::write_out(output::json(&status)?.as_bytes())
 }
 
 async fn set_mode(admin: &Admin, mode: &str) -> CliResult {
-    if mode == HealingMode::On.name() {
-        // Below that level the cluster would only advise.
-        let features = admin.describe_cluster().await?.features;
-        if features.get("metadata.version").is_none_or(|level| *level < Level::SELF_HEALING.get()) {
-            return Err(client::upgrade_required("self-healing", Level::SELF_HEALING));
-        }
-    }
     let request = AlterConfigsRequest {
         target: Some(ConfigTarget { resource: ConfigResource::Cluster.into(), name: String::new() }),
         set: [(SELF_HEALING_MODE.name().to_owned(), mode.to_owned())].into(),
         ..AlterConfigsRequest::default()
     };
-    match admin.alter_configs(request).await {
-        Ok(_) => Ok(()),
-        // The value is valid, so the controller's release does not know this config.
-        Err(error) if error.code() == ErrorCode::InvalidConfig && error.detail().is_some() => {
-            Err(client::upgrade_required("changing self.healing.mode", Level::SELF_HEALING))
-        }
-        Err(error) => Err(explain(error)),
-    }
-}
-
-fn explain(error: ClientError) -> CliError {
-    match error.code() {
-        ErrorCode::UnsupportedVersion => client::upgrade_required("self-healing", Level::SELF_HEALING),
-        _ => error.into(),
-    }
+    admin.alter_configs(request).await?;
+    Ok(())
 }
 
 fn mode_text(mode: &str) -> String {

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use vltava_client::{Admin, ClientError};
-use vltava_model::ErrorCode;
+use vltava_client::Admin;
 use vltava_model::store_url::StoreUrl;
 use vltava_proto::v1::{AdoptStoreRequest, RecoverPartitionsRequest, StoreReport};
 
@@ -105,17 +104,15 @@ pub async fn run(args: StoreArgs, context: &Context) -> CliResult {
             let base = std::env::current_dir().map_err(CliError::failed)?;
             let url = StoreUrl::parse(&url, &base)
                 .map_err(|error| CliError::usage(format!("the address {error}: {}", error.advice())))?;
-            let report = admin
-                .adopt_store(AdoptStoreRequest { url: url.to_string(), accept_data_loss })
-                .await
-                .map_err(explain)?;
+            let report =
+                admin.adopt_store(AdoptStoreRequest { url: url.to_string(), accept_data_loss }).await?;
             print(context, &report, "Adoption", report.is_applied.then_some("The store is adopted."))?;
             check_applied(&report)
         }
         StoreCommand::Recover { topic, partition, accept_data_loss, dry_run } => {
             let request =
                 RecoverPartitionsRequest { topic, partitions: partition, accept_data_loss, dry_run };
-            let report = admin.recover_partitions(request).await.map_err(explain)?;
+            let report = admin.recover_partitions(request).await?;
             if dry_run {
                 return print(context, &report, "Recovery", Some("This was a dry run: nothing was changed."));
             }
@@ -128,7 +125,7 @@ pub async fn run(args: StoreArgs, context: &Context) -> CliResult {
 }
 
 async fn check(admin: &Admin, context: &Context) -> CliResult {
-    let report = admin.check_store().await.map_err(explain)?;
+    let report = admin.check_store().await?;
     if report.findings.is_empty() {
         return print(context, &report, "", Some("The store matches the cluster."));
     }
@@ -140,15 +137,6 @@ async fn check(admin: &Admin, context: &Context) -> CliResult {
         "the store does not match the cluster: mount or configure the complete store, or keep this one with `vltava store adopt {}`",
         shell_word(&report.url)
     )))
-}
-
-fn explain(error: ClientError) -> CliError {
-    match error.code() {
-        ErrorCode::UnsupportedVersion => {
-            CliError::failed("this command needs release 0.4.0 or later on every broker: upgrade them first")
-        }
-        _ => error.into(),
-    }
 }
 
 fn check_applied(report: &StoreReport) -> CliResult {

@@ -4,8 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use vltava_client::{Admin, ClientError};
-use vltava_model::ErrorCode;
+use vltava_client::Admin;
 use vltava_proto::v1::{FinalizeUpgradeResponse, NodeRole, UpgradeNode};
 
 use crate::client;
@@ -90,7 +89,7 @@ pub async fn run(args: UpgradeArgs, context: &Context) -> CliResult {
         }
         UpgradeCommand::Finalize => {
             check_nodes(&admin, timeout).await?;
-            let upgrade = Upgrade::from(admin.finalize_upgrade(false).await.map_err(explain)?);
+            let upgrade = Upgrade::from(admin.finalize_upgrade(false).await?);
             output::print(context.format, &upgrade, |upgrade| {
                 format!("The cluster is at feature level {}.\n", upgrade.level)
             })
@@ -102,22 +101,12 @@ pub async fn run(args: UpgradeArgs, context: &Context) -> CliResult {
 async fn check_nodes(admin: &Admin, timeout: Duration) -> CliResult<FinalizeUpgradeResponse> {
     let begun_at = Instant::now();
     loop {
-        let found = admin.finalize_upgrade(true).await.map_err(explain)?;
+        let found = admin.finalize_upgrade(true).await?;
         let is_missing = |node: &UpgradeNode| node.levels.is_none() && !node.problem.is_empty();
         if !found.nodes.iter().any(is_missing) || begun_at.elapsed().saturating_add(PAUSE) >= timeout {
             return Ok(found);
         }
         tokio::time::sleep(PAUSE).await;
-    }
-}
-
-/// Explains the error of release 0.1.0, whose brokers and controllers do not have this request.
-fn explain(error: ClientError) -> CliError {
-    match error.code() {
-        ErrorCode::UnsupportedVersion => CliError::failed(
-            "the node that was asked, or the active controller, runs release 0.1.0: upgrade every node first",
-        ),
-        _ => error.into(),
     }
 }
 

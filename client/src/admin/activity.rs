@@ -11,7 +11,7 @@ impl Admin {
     /// Asks all brokers for their rates of the last ten minutes. What the user may not describe is left out.
     ///
     /// # Errors
-    /// When no server responds; `UNSUPPORTED_VERSION` from a server of release 0.2.0 or earlier.
+    /// When no server responds.
     pub async fn describe_rates(
         &self,
         request: DescribeRatesRequest,

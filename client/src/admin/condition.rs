@@ -12,7 +12,7 @@ impl Admin {
     /// and so on.
     ///
     /// # Errors
-    /// When no server responds; `UNSUPPORTED_VERSION` from a server of release 0.2.0 or earlier.
+    /// When no server responds.
     pub async fn describe_conditions(&self) -> Result<Vec<BrokerCondition>, ClientError> {
         let request = DescribeBrokersRequest::default();
         Ok(call!(self, ConditionClient, describe_brokers, request, CallKind::ReadOnly)?.brokers)
@@ -22,7 +22,7 @@ impl Admin {
     /// replicas that this applied to.
     ///
     /// # Errors
-    /// When the broker does not respond; `UNSUPPORTED_VERSION` from a server of release 0.5.0 or earlier.
+    /// When the broker does not respond.
     pub async fn repair_broker(&self, request: RepairBrokerRequest) -> Result<u32, ClientError> {
         Ok(call!(self, ConditionClient, repair_broker, request, CallKind::Idempotent)?.replicas)
     }
@@ -30,7 +30,7 @@ impl Admin {
     /// Lists the recent producers of topics, and counts the authenticated connections of a user.
     ///
     /// # Errors
-    /// When no server responds; `UNSUPPORTED_VERSION` from a server of release 0.2.0 or earlier.
+    /// When no server responds.
     pub async fn describe_clients(
         &self,
         request: DescribeClientsRequest,

@@ -76,7 +76,7 @@ impl Admin {
     /// deleted first.
     ///
     /// # Errors
-    /// When no server responds; `UNSUPPORTED_VERSION` from a server of release 0.2.0 or earlier.
+    /// When no server responds.
     pub async fn list_deleted_topics(&self) -> Result<Vec<DeletedTopic>, ClientError> {
         Ok(call!(self, list_deleted_topics, ListDeletedTopicsRequest {}, CallKind::ReadOnly)?.topics)
     }

@@ -13,8 +13,7 @@ impl Admin {
     /// and goes to no other server.
     ///
     /// # Errors
-    /// When the server or the node does not respond, or the part is refused; `UNSUPPORTED_VERSION` from a
-    /// server of release 0.2.0 or earlier.
+    /// When the server or the node does not respond, or the part is refused.
     pub async fn read_diagnostics(
         &self,
         address: &str,

@@ -35,7 +35,7 @@ impl Admin {
     /// Lists all consumer groups; see [`ListGroupsResponse::error`] for those that are missing.
     ///
     /// # Errors
-    /// When no broker responds; `UNSUPPORTED_VERSION` from a broker of release 0.1.0.
+    /// When no broker responds.
     pub async fn list_groups(&self) -> Result<ListGroupsResponse, ClientError> {
         call!(self, GroupAdminClient, list_groups, ListGroupsRequest { here: false }, CallKind::ReadOnly)
     }

@@ -14,7 +14,7 @@ impl Admin {
     /// Returns the mode of self-healing, and the repairs that run, wait or have ended recently.
     ///
     /// # Errors
-    /// When no controller is active; `UNSUPPORTED_VERSION` from a server of release 0.4.0 or earlier.
+    /// When no controller is active.
     pub async fn describe_healing(&self) -> Result<DescribeHealingResponse, ClientError> {
         call!(self, describe_healing, DescribeHealingRequest {}, CallKind::ReadOnly)
     }
@@ -32,8 +32,7 @@ impl Admin {
     /// error. The moves continue in the background, and [`Self::describe_log_dirs`] shows their progress.
     ///
     /// # Errors
-    /// When the broker does not respond, or it rejects the request as a whole; `UNSUPPORTED_VERSION` from a
-    /// server of release 0.4.0 or earlier.
+    /// When the broker does not respond, or it rejects the request as a whole.
     pub async fn alter_replica_log_dirs(
         &self,
         request: AlterReplicaLogDirsRequest,

@@ -43,7 +43,7 @@ impl Admin {
     /// Returns a snapshot of the built-in registry, which is empty if the cluster has never written to one.
     ///
     /// # Errors
-    /// When no server responds, or it rejects the request; `UNSUPPORTED_VERSION` before release 0.4.0.
+    /// When no server responds, or it rejects the request.
     pub async fn export_schemas(&self) -> Result<Vec<SchemaRecord>, ClientError> {
         self.call_with_retries(CallKind::ReadOnly, &|channel: SecuredChannel, timeout| {
             let mut request = Request::new(ExportSchemasRequest {});

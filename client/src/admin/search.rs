@@ -11,7 +11,7 @@ impl Admin {
     /// Searches a part of a range of offsets. The response has the range for the next call; see [`Self::sticky`].
     ///
     /// # Errors
-    /// When the leader does not respond, or it rejects the request; `UNSUPPORTED_VERSION` before release 0.3.0.
+    /// When the leader does not respond, or it rejects the request.
     pub async fn search(&self, request: SearchRequest) -> Result<SearchResponse, ClientError> {
         call!(self, LogClient, search, request, CallKind::ReadOnly)
     }

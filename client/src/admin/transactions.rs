@@ -33,8 +33,7 @@ impl Admin {
     /// age of the open transaction. See [`ListTransactionsResponse::error`] for those that are missing.
     ///
     /// # Errors
-    /// When no broker responds; `INVALID_REQUEST` for an unknown state; `UNSUPPORTED_VERSION` from a broker
-    /// of release 0.1.0.
+    /// When no broker responds; `INVALID_REQUEST` for an unknown state.
     pub async fn list_transactions(
         &self,
         states: Vec<String>,

@@ -108,7 +108,7 @@ fn builders(
 /// The largest batch that a topic accepts, as far as is known.
 #[derive(Debug, Default)]
 pub(super) struct BatchSizeLimit {
-    /// From the topic's metadata. Brokers of 0.1.0 do not report it.
+    /// From the topic's metadata.
     configured: Option<usize>,
     /// Half the size of the last batch that was rejected as too large.
     refused: Option<usize>,

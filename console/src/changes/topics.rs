@@ -120,7 +120,7 @@ pub(super) async fn delete(
     Ok(Report {
         summary: format!(
             "Deletes topic {name} with {} and {records}. It can be restored while the cluster keeps it: \
-             a day by default, and not at all before an upgrade is finalized.",
+             a day by default.",
             counted(topic.partitions.len() as u64, "partition")
         ),
         warnings: warnings.into_iter().flatten().collect(),

@@ -7,8 +7,8 @@ use clap::Args;
 use serde::Serialize;
 use vltava_client::{Admin, ClientError};
 use vltava_health::shell;
+use vltava_model::NodeId;
 use vltava_model::configs::table::{DRAINED, DRAINED_LEAVE_ISR};
-use vltava_model::{ErrorCode, NodeId};
 use vltava_planner::Goal;
 
 use super::{config_target, configure};
@@ -117,8 +117,9 @@ pub async fn run(args: DrainArgs, context: &Context) -> CliResult {
     let ids = args.brokers(&input)?;
     if args.undo {
         if !args.dry_run {
-            set_drained(&mover.admin, &ids, false).await?;
-            clear_leave_isr(&mover.admin, &ids).await?;
+            configure(&mover.admin, &ids, &DRAINED, None).await?;
+            // A later drain must not inherit it.
+            configure(&mover.admin, &ids, &DRAINED_LEAVE_ISR, None).await?;
         }
         ids.iter().for_each(|id| input.set_drained(*id, false));
         let plan = Plan::of(&input, &Goal::Leaders)?;
@@ -131,14 +132,14 @@ pub async fn run(args: DrainArgs, context: &Context) -> CliResult {
     }
     mover.check(&input, &plan, |_| true).await?;
     if args.leave_isr {
-        // It takes effect with the drain, so a cluster that refuses it is left unchanged.
+        // It takes effect with the drain.
         configure(&mover.admin, &ids, &DRAINED_LEAVE_ISR, Some("true")).await?;
     }
     // First, so that the controller gives them no leadership meanwhile.
-    let is_recorded = set_drained(&mover.admin, &ids, true).await?;
+    configure(&mover.admin, &ids, &DRAINED, Some("true")).await?;
     mover.begin(&plan, false).await?;
     let moved = mover.elect_leaders(&plan, None).await?;
-    if is_recorded && !args.no_wait {
+    if !args.no_wait {
         wait_for_readers(&mover.admin, &input, &ids).await;
     }
     let id = ids.first().copied().filter(|_| ids.len() == 1);
@@ -154,34 +155,6 @@ pub async fn run(args: DrainArgs, context: &Context) -> CliResult {
             report.sentence()
         )
     })
-}
-
-/// Records in the metadata whether brokers are drained. Returns whether the cluster could record it.
-async fn set_drained(admin: &Admin, ids: &[u32], is_drained: bool) -> CliResult<bool> {
-    match configure(admin, ids, &DRAINED, is_drained.then_some("true")).await {
-        Ok(()) => Ok(true),
-        // The cluster can't record it before its upgrade is finalized, and release 0.2.0 not at all:
-        // leaderships may come back then.
-        Err(error) if error.code() == ErrorCode::InvalidConfig => {
-            if is_drained {
-                let ids = numbers(ids);
-                eprintln!(
-                    "vltava: leaderships may come back to broker {ids}, for instance when others stop: {error}"
-                );
-            }
-            Ok(false)
-        }
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Keeps a later drain from inheriting `--leave-isr`.
-async fn clear_leave_isr(admin: &Admin, ids: &[u32]) -> Result<(), ClientError> {
-    match configure(admin, ids, &DRAINED_LEAVE_ISR, None).await {
-        // Releases up to 0.3.0 do not know the config, so it is not set.
-        Err(error) if error.code() == ErrorCode::InvalidConfig => Ok(()),
-        result => result,
-    }
 }
 
 /// A broker redirects the consumers that read from it as a follower once it knows that it is drained. It may be

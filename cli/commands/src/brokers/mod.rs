@@ -9,7 +9,6 @@ mod unregister;
 
 use clap::{Args, Subcommand};
 use vltava_client::{Admin, ClientError};
-use vltava_model::ErrorCode;
 use vltava_model::configs::ConfigKey;
 use vltava_proto::v1::{AlterConfigsRequest, ConfigResource, ConfigTarget};
 
@@ -92,21 +91,7 @@ async fn configure(
         set: value.map(|value| (name, value.to_owned())).into_iter().collect(),
         validate_only: false,
     };
-    match admin.alter_configs(request.clone()).await {
-        // Controllers up to release 0.3.0 change only one broker per request.
-        Err(error) if error.code() == ErrorCode::InvalidRequest && ids.len() > 1 => {
-            for id in ids {
-                admin
-                    .alter_configs(AlterConfigsRequest {
-                        target: Some(config_target(&[*id])),
-                        ..request.clone()
-                    })
-                    .await?;
-            }
-            Ok(())
-        }
-        result => result.map(drop),
-    }
+    admin.alter_configs(request).await.map(drop)
 }
 
 fn config_target(ids: &[u32]) -> ConfigTarget {

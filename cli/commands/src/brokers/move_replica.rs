@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use vltava_client::{Admin, ClientError};
 use vltava_health::shell::CommandLine;
 use vltava_health::size_text;
-use vltava_model::{ErrorCode, Level};
+use vltava_model::ErrorCode;
 use vltava_proto::v1::{
     AlterReplicaLogDirsRequest, DescribeLogDirsRequest, LogDir, LogDirMove, LogDirReplica,
 };
@@ -169,15 +169,7 @@ impl ReplicaMoveJob {
             path: self.path.clone(),
         });
         let request = AlterReplicaLogDirsRequest { broker_id: self.broker, moves: moves.collect() };
-        let results = match admin.alter_replica_log_dirs(request).await {
-            Err(error) if error.code() == ErrorCode::UnsupportedVersion => {
-                return Err(client::upgrade_required(
-                    "a move between log directories",
-                    Level::DIRECTORY_MOVES,
-                ));
-            }
-            response => response?.results,
-        };
+        let results = admin.alter_replica_log_dirs(request).await?.results;
         let mut errors = FirstError::default();
         let mut accepted = 0;
         for (partition, result) in self.partitions.iter().zip(&results) {

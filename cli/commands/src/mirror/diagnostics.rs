@@ -3,7 +3,6 @@
 use futures_util::future::join_all;
 use serde::Serialize;
 use vltava_health::mirrors::MirrorStatus;
-use vltava_model::ErrorCode;
 use vltava_proto::v1::DescribeMirrorRequest;
 
 use super::settings::MirrorView;
@@ -22,11 +21,7 @@ struct MirrorDiagnostics {
 /// Prints JSON. It reports what the brokers last saw, so that an unreachable source cannot delay a bundle.
 pub async fn print(context: &Context) -> CliResult {
     let admin = client::admin(context)?;
-    let mirrors = match admin.list_mirrors().await {
-        // Releases before 0.4.0 have no mirrors.
-        Err(error) if error.code() == ErrorCode::UnsupportedVersion => return Ok(()),
-        mirrors => mirrors?,
-    };
+    let mirrors = admin.list_mirrors().await?;
     let mut requests = Vec::new();
     for mirror in &mirrors {
         let name = mirror.settings.as_ref().map(|settings| settings.name.clone()).unwrap_or_default();

@@ -17,7 +17,6 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use vltava_client::Admin;
-use vltava_model::ErrorCode;
 use vltava_proto::v1::{DescribeMirrorRequest, MirrorDescription, MirrorRecord};
 
 use self::selection::TopicArgs;
@@ -133,14 +132,7 @@ impl Session {
     async fn open(context: &Context) -> CliResult<Self> {
         let client = client::connect(context)?;
         // With the usual timeout, so that an unreachable cluster is reported promptly.
-        let mirrors = match client::admin_of(client.clone(), context).list_mirrors().await {
-            Err(error) if error.code() == ErrorCode::UnsupportedVersion => {
-                return Err(CliError::failed(
-                    "mirroring needs release 0.4.0 or later on every broker: upgrade them first",
-                ));
-            }
-            mirrors => mirrors?,
-        };
+        let mirrors = client::admin_of(client.clone(), context).list_mirrors().await?;
         let admin = Admin::with_timeout(client, context.timeout.unwrap_or(REQUEST_TIMEOUT)).with_failover();
         Ok(Self { admin, mirrors })
     }

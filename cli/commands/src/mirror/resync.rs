@@ -7,7 +7,7 @@ use clap::Args;
 use vltava_client::Admin;
 use vltava_health::shell::CommandLine;
 use vltava_mirror::cutover::is_pending;
-use vltava_mirror::resync::{is_failed_over, removed_schemas_advice};
+use vltava_mirror::resync::removed_schemas_advice;
 use vltava_proto::v1::{
     MirrorChange, MirrorDescription, MirrorState, MirrorTopicChange, MirrorTopicsRequest, MissedOffsets,
 };
@@ -136,11 +136,6 @@ async fn check_following(session: &Session, mirror: &str, change: &mut MirrorCha
 
 /// An empty plan is a success only for a repeated command, which finds its topics following.
 fn check_nothing_to_undo(mirror: &MirrorDescription) -> CliResult {
-    if mirror.topics.iter().filter_map(|topic| topic.record.as_ref()).any(is_failed_over) {
-        return Err(CliError::failed(
-            "--undo-failover needs release 0.5.0 or later on every broker: upgrade them first",
-        ));
-    }
     if !mirror.topics.iter().any(is_pending) {
         return Err(CliError::failed(
             "no topic of this mirror was opened by a failover: see `vltava mirror status`",

@@ -169,14 +169,13 @@ fn excluded_topics(mirrors: &[MirrorDescription], settings: &MirrorRecord) -> Cl
     Ok(topics.map(|topic| topic.name.clone()).collect())
 }
 
-/// Brokers of release 0.4.0 ignore `release_excluded`.
 async fn check_released(session: &Session, settings: &MirrorRecord) -> CliResult {
     let topics = excluded_topics(&session.admin.list_mirrors().await?, settings)?;
     if topics.is_empty() {
         return Ok(());
     }
     Err(CliError::failed(format!(
-        "not released: {}. Finish their cutover, or upgrade all brokers, and repeat the command",
+        "not released: {}. Finish their cutover, and repeat the command",
         some_of(&topics, ", ")
     )))
 }

@@ -3,8 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_client::Admin;
-use vltava_metadata::METADATA_VERSION;
-use vltava_model::Level;
 use vltava_planner::{Disk, DiskMove, even_out_disks};
 use vltava_proto::v1::{BrokerLogDirs, DescribeLogDirsRequest, LogDir};
 
@@ -15,12 +13,8 @@ use crate::exit::CliResult;
 use crate::output::counted;
 use crate::text::one_line;
 
-/// The moves for all brokers; none below the feature level that allows them.
+/// The moves for all brokers.
 pub async fn plan(admin: &Admin) -> CliResult<Vec<ReplicaMoveJob>> {
-    let level = admin.describe_cluster().await?.features.get(METADATA_VERSION).copied();
-    if level < Some(Level::DIRECTORY_MOVES.get()) {
-        return Ok(Vec::new());
-    }
     Ok(admin
         .describe_log_dirs(DescribeLogDirsRequest::default())
         .await?

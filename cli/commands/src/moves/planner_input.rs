@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_client::{Admin, TopicSurvey};
 use vltava_health::moves::is_automatic;
 use vltava_health::topology::Topology;
-use vltava_model::{ErrorCode, NodeId, PartitionIndex, TopicId, TopicPartition};
+use vltava_model::{NodeId, PartitionIndex, TopicId, TopicPartition};
 use vltava_planner::{Broker, Cluster, Goal, Obstacle, Partition, PlanError};
 use vltava_proto::v1::{
     BrokerLogDirs, BrokerMetadata, BrokerState, DescribeLogDirsRequest, LogDir, MetadataResponse,
@@ -39,7 +39,7 @@ impl PlannerInput {
     /// When no broker with current metadata responds.
     pub async fn ask(context: &Context, admin: &Admin) -> CliResult<Self> {
         // Before the metadata: a move that ends in between has the same future replicas in both.
-        let reassignments = admin.list_reassignments(Vec::new()).await.map_err(explain)?;
+        let reassignments = admin.list_reassignments(Vec::new()).await?;
         let request = DescribeLogDirsRequest::default();
         let (metadata, disks) = tokio::join!(
             client::metadata_with_failover(admin.client(), context),
@@ -284,16 +284,6 @@ impl PlannerInput {
         };
         let failure = if *obstacle == Obstacle::Unknown { Failure::NotFound } else { Failure::Failed };
         CliError::new(failure, format!("{topic}-{partition} {why}\n  {remedy}"))
-    }
-}
-
-/// Explains the error of release 0.1.0, which can't move replicas.
-fn explain(error: vltava_client::ClientError) -> CliError {
-    match error.code() {
-        ErrorCode::UnsupportedVersion => CliError::failed(
-            "the node that was asked, or the active controller, runs release 0.1.0, which cannot reassign partitions: upgrade every node first",
-        ),
-        _ => error.into(),
     }
 }
 

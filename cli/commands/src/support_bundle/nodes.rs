@@ -91,7 +91,7 @@ pub async fn collect(context: &Context) -> CliResult<Bundle> {
     let mut bundle: Bundle = nodes.collect::<Vec<_>>().await.into_iter().collect();
     for (address, error) in silent {
         if !known.iter().any(|(_, _, known)| known.as_ref() == Some(address)) {
-            bundle.missing.push((format!("the node at {address}"), explain(error)));
+            bundle.missing.push((format!("the node at {address}"), error.into()));
         }
     }
     Ok(bundle)
@@ -113,21 +113,13 @@ async fn collect_node(admin: &Admin, id: u32, routes: &[Route]) -> Bundle {
             let path = format!("nodes/{id}/{name}");
             match result {
                 Ok(response) => _ = bundle.files.insert(path, response.text.into_bytes()),
-                Err(error) => bundle.missing.push((path, explain(error))),
+                Err(error) => bundle.missing.push((path, error.into())),
             }
         }
         return bundle;
     }
-    let error = first_error.map_or_else(|| CliError::failed("no address of this node is known"), explain);
+    let error =
+        first_error.map_or_else(|| CliError::failed("no address of this node is known"), CliError::from);
     bundle.missing.push((format!("nodes/{id}"), error));
     bundle
-}
-
-fn explain(error: ClientError) -> CliError {
-    match error.code() {
-        ErrorCode::UnsupportedVersion => {
-            CliError::failed("nodes before release 0.3.0 do not provide diagnostics")
-        }
-        _ => error.into(),
-    }
 }

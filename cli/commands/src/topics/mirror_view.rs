@@ -20,8 +20,7 @@ pub struct MirrorView {
 }
 
 impl MirrorView {
-    /// Empty if the mirrors can't be listed: describing a topic must also work with older brokers, and without
-    /// permissions on the cluster.
+    /// Empty if the mirrors can't be listed: describing a topic must also work without permissions on the cluster.
     pub async fn by_topic(admin: &Admin, context: &Context) -> BTreeMap<String, Self> {
         let limit = context.timeout.map_or(TIMEOUT, |timeout| TIMEOUT.min(timeout / 2));
         let listed = tokio::time::timeout(limit, Box::pin(admin.list_mirrors())).await;

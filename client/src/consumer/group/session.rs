@@ -97,8 +97,7 @@ pub(super) struct Session {
     coordinator: Option<NodeId>,
     /// Rotates through the brokers while no coordinator is known.
     turn: usize,
-    /// How many brokers in a row returned `UNSUPPORTED_VERSION`.
-    unsupported_count: usize,
+
     backoff: Backoff,
     retry_wait: Option<Wait>,
 }
@@ -160,7 +159,6 @@ impl Session {
             is_leaving: false,
             coordinator: None,
             turn: rand::random_range(0..1024),
-            unsupported_count: 0,
             backoff: Backoff::new(Duration::from_millis(20), Duration::from_millis(500)),
             retry_wait: None,
         }
@@ -188,10 +186,8 @@ impl Session {
             let what = || self.client.wait_for(format!("joining group '{}'", self.join.group_id));
             self.retry_wait.get_or_insert_with(what).because(&error);
             self.coordinator = error.detail().and_then(|detail| detail.leader_id).map(NodeId::new);
-            self.unsupported_count =
-                if error.code() == ErrorCode::UnsupportedVersion { self.unsupported_count + 1 } else { 0 };
-            let has_untried_broker = (1..self.client.addresses().len()).contains(&self.unsupported_count);
-            if is_permanent(&error) && !is_evicted && !has_untried_broker {
+
+            if is_permanent(&error) && !is_evicted {
                 // The consumer may be gone.
                 let _ = self.events.send(SessionEvent::Failed(error));
                 return;
@@ -361,7 +357,6 @@ impl Session {
     fn on_joined(&mut self, joined: JoinedGroup) {
         self.backoff.reset();
         self.retry_wait = None;
-        self.unsupported_count = 0;
         self.join.member_id = joined.member_id;
         if !joined.resumed {
             self.lose_partitions();

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use vltava_client::Admin;
-use vltava_model::ErrorCode;
 use vltava_proto::v1::SchemaRecord;
 use vltava_registry::Record;
 
@@ -15,13 +14,8 @@ pub const GAP: &str = "the schemas could not be read when the backup was created
 
 /// Call this after the records are copied: a schema is registered before its first record is written.
 pub async fn export(job: &Job, admin: &Admin) -> Result<Vec<SchemaRecord>, BackupError> {
-    match job.retry(async || admin.export_schemas().await).await {
-        // The cluster runs a release without a registry.
-        Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => Ok(Vec::new()),
-        result => {
-            result.map_err(|error| error.within("the schemas cannot be read (--without-schemas omits them)"))
-        }
-    }
+    let result = job.retry(async || admin.export_schemas().await).await;
+    result.map_err(|error| error.within("the schemas cannot be read (--without-schemas omits them)"))
 }
 
 /// Returns the number of versions that the cluster lacked.

@@ -56,16 +56,7 @@ pub(crate) fn refused_schedules(
 }
 
 fn is_unconfirmed(broker: &BrokerCondition) -> bool {
-    matches!(cause(broker), ClockHold::NoMajority | ClockHold::Disagreement)
-}
-
-/// Releases up to 0.5.0 report only a text, which is the same for missing brokers and for wrong clocks.
-fn cause(broker: &BrokerCondition) -> ClockHold {
-    match (broker.clock_hold(), broker.retention_hold.as_deref()) {
-        (ClockHold::Unspecified, Some(text)) if text.starts_with("no majority") => ClockHold::Disagreement,
-        (ClockHold::Unspecified, Some(_)) => ClockHold::Jumped,
-        (reported, _) => reported,
-    }
+    matches!(broker.clock_hold(), ClockHold::NoMajority | ClockHold::Disagreement)
 }
 
 /// Brokers compare their clocks through the active controller.
@@ -83,7 +74,7 @@ fn remedy(broker: &BrokerCondition, snapshot: &ClusterSnapshot) -> String {
             named_nodes("broker", &stopped)
         )
     });
-    match (cause(broker), start) {
+    match (broker.clock_hold(), start) {
         (ClockHold::Jumped, _) => format!(
             "check the clock with `timedatectl`, then restart broker {}: `systemctl restart vltava` on its machine",
             broker.broker_id

@@ -150,7 +150,6 @@ impl Problem {
     fn unknown(what: &str, error: &ClientError) -> Self {
         let (kind, remedy) = match error.code() {
             code if is_forbidden(code) => (FORBIDDEN, "ask as a user that may describe the cluster"),
-            ErrorCode::UnsupportedVersion => (UNKNOWN, "upgrade the brokers"),
             ErrorCode::BrokerNotAvailable => {
                 (UNKNOWN, "resolve the cause in that message, or see the broker's log")
             }

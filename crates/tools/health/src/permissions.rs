@@ -25,8 +25,8 @@ pub enum Resource<'a> {
 #[derive(Debug)]
 pub struct Decision {
     pub is_allowed: bool,
-    /// Whom the broker takes the caller for; `None` from release 0.2.0 and earlier.
-    user: Option<String>,
+    /// Whom the broker takes the caller for.
+    user: String,
 }
 
 /// A permission that the user lacks, and the command that grants it.
@@ -94,24 +94,14 @@ impl Decision {
             name: resource.name().to_owned(),
             ..CheckAccessRequest::default()
         };
-        match admin.check_access(request).await {
-            Ok(answer) => {
-                let user = answer.caller.strip_prefix("User:").unwrap_or(&answer.caller).to_owned();
-                Ok(Self { is_allowed: answer.allowed, user: Some(user) })
-            }
-            // Earlier releases can't tell: the request itself will.
-            Err(error)
-                if matches!(error.code(), ErrorCode::InvalidRequest | ErrorCode::UnsupportedVersion) =>
-            {
-                Ok(Self { is_allowed: true, user: None })
-            }
-            Err(error) => Err(error),
-        }
+        let answer = admin.check_access(request).await?;
+        let user = answer.caller.strip_prefix("User:").unwrap_or(&answer.caller).to_owned();
+        Ok(Self { is_allowed: answer.allowed, user })
     }
 
     /// The user, if a broker has checked a login.
     pub fn logged_in_user(&self) -> Option<&str> {
-        self.user.as_deref().filter(|user| *user != ANONYMOUS)
+        Some(self.user.as_str()).filter(|user| *user != ANONYMOUS)
     }
 
     /// What is missing, if this was the answer about that operation and resource.
@@ -119,7 +109,7 @@ impl Decision {
         if self.is_allowed {
             return None;
         }
-        let user = self.user.as_deref().unwrap_or(ANONYMOUS);
+        let user = &self.user;
         let (what, flag, code) = resource.terms();
         let command = CommandLine::new("acls add").option("--allow", &user).option("--operation", &operation);
         let (message, command) = match (resource, resource.name()) {
@@ -142,13 +132,13 @@ mod tests {
 
     #[test]
     fn a_missing_permission_comes_with_the_command_that_grants_it() {
-        let refused = Decision { is_allowed: false, user: Some("CN=a b".into()) };
+        let refused = Decision { is_allowed: false, user: "CN=a b".into() };
         let missing = refused.missing(AclOperation::Describe, Resource::Topic(ANY)).unwrap();
         assert_eq!(missing.message, "There are no topics that CN=a b may see.");
         assert_eq!(missing.command, "vltava acls add --allow 'CN=a b' --operation Describe --topic '*'");
         let missing = refused.missing(AclOperation::DescribeConfigs, Resource::Cluster).unwrap();
         assert!(missing.command.ends_with("--operation DescribeConfigs --cluster"), "{}", missing.command);
-        let allowed = Decision { is_allowed: true, user: Some(ANONYMOUS.into()) };
+        let allowed = Decision { is_allowed: true, user: ANONYMOUS.into() };
         assert!(allowed.missing(AclOperation::Read, Resource::Group("g")).is_none());
         assert_eq!((allowed.logged_in_user(), refused.logged_in_user()), (None, Some("CN=a b")));
     }

@@ -39,9 +39,8 @@ pub struct ClusterSnapshot {
     pub(super) disks: Result<Vec<BrokerLogDirs>, ClientError>,
     /// Empty where the request failed.
     pub(super) moves: Moves,
-    /// Without brokers of release 0.2.0 and earlier, which do not report them.
     pub(super) conditions: Vec<BrokerCondition>,
-    /// `None` where the request failed, as with release 0.4.0 and earlier.
+    /// `None` where the request failed.
     pub(super) healing: Option<HealingStatus>,
     pub(super) config: ConfigValues,
     /// The time of the snapshot, in milliseconds since 1970.

@@ -15,7 +15,6 @@ mod candidates;
 mod cluster_registry;
 mod decoded_records;
 mod merge;
-mod older_brokers;
 mod ranges;
 mod request;
 mod search;

@@ -19,7 +19,7 @@ pub async fn send(
 ) -> Result<SearchResponse, SearchError> {
     let (began, mut wait) = (Instant::now(), None);
     loop {
-        let error = match crate::older_brokers::search(leader, &request).await {
+        let error = match leader.search(request.clone()).await {
             Ok(response) => return Ok(response),
             Err(error) => error,
         };
@@ -27,12 +27,7 @@ pub async fn send(
         let is_deleted =
             matches!(error.code(), ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition);
         if is_deleted || !error.is_retriable() || began.elapsed() >= searcher.retry_timeout {
-            let message = match error.code() {
-                ErrorCode::UnsupportedVersion => {
-                    format!("{place}: its leader can't search before release 0.3.0")
-                }
-                _ => format!("{place}: {}", error.message()),
-            };
+            let message = format!("{place}: {}", error.message());
             return Err(ClientError::new(error.code(), message).into());
         }
         wait.get_or_insert_with(|| searcher.client.wait_for(format!("searching {place}"))).because(&error);

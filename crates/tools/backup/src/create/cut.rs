@@ -86,11 +86,9 @@ async fn refresh<'a>(
     let refreshed = try_each(ends, REQUESTS_AT_ONCE, async |end| {
         let read = async || {
             let bounds = end.leader.export(None, 0).await?;
-            let high_watermark = match bounds.high_watermark {
-                Some(offset) => offset,
-                // A broker of release 0.3.0.
-                None => open_transactions(end.leader).await?.high_watermark,
-            };
+            let high_watermark = bounds.high_watermark.ok_or_else(|| {
+                BackupError::Incomplete(format!("the leader of {} reports no high watermark", end.leader))
+            })?;
             Ok::<_, BackupError>(PartitionEnd {
                 leader: end.leader,
                 last_stable: Offset::new(bounds.last_stable_offset),

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use vltava_client::Admin;
 use vltava_mirror::cutover::catch_up::Backlog;
 use vltava_mirror::cutover::{failure, is_demoted, is_pending};
-use vltava_model::{Backoff, ErrorCode, schema_registry};
+use vltava_model::{Backoff, schema_registry};
 use vltava_proto::v1::{DescribeMirrorRequest, MirrorDescription, MirrorProblemKind, MirrorTopicStatus};
 use vltava_remote_log::catalog::Omissions;
 
@@ -51,11 +51,7 @@ impl MirrorWait<'_> {
         omitting_flag: &str,
         is_wanted: &dyn Fn(&str) -> bool,
     ) -> Result<(), BackupError> {
-        let mirrors = match self.job.retry(async || self.admin.list_mirrors().await).await {
-            // The cluster runs a release without mirrors.
-            Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => return Ok(()),
-            mirrors => mirrors?,
-        };
+        let mirrors = self.job.retry(async || self.admin.list_mirrors().await).await?;
         let mut reasons = Vec::new();
         for mirror in mirrors {
             // A backup of this cluster's own topics must not depend on a source.
