@@ -28,7 +28,8 @@ pub fn run(args: ServerArgs) -> CliResult {
     if args.check {
         return check(&loaded, args.print_toml);
     }
-    let config = loaded.config;
+    let mut config = loaded.config;
+    config.may_upgrade_data = args.upgrade_data;
     telemetry::init(args.log_format.into(), "info").map_err(CliError::usage)?;
     limits::refuse_huge_pages();
     allocator::start_purging().map_err(thread_error)?;
@@ -163,6 +164,7 @@ mod tests {
                     listener.security.protocol.map = \"KAFKA:SSL\"\nssl.keystore.location = \"node.pem\"\n";
         std::fs::write(&config, file).unwrap();
         let args = ServerArgs {
+            upgrade_data: false,
             config: Some(config),
             kafka_environment: false,
             print_toml: false,

@@ -102,8 +102,7 @@ impl ActiveTerm {
         self.clock.locked()
     }
 
-    /// Records the wall clock of a heartbeat; `None` if the broker does not send it.
-    pub(crate) fn record_wall_clock(&self, broker: NodeId, wall_clock_ms: Option<i64>) {
+    pub(crate) fn record_wall_clock(&self, broker: NodeId, wall_clock_ms: i64) {
         self.wall_clocks().record(broker, wall_clock_ms, self.started_at.elapsed());
     }
 

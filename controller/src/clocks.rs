@@ -15,13 +15,12 @@ pub(crate) struct BrokerClocks(BTreeMap<NodeId, ClockReading>);
 
 #[derive(Clone, Copy, Debug)]
 struct ClockReading {
-    /// `None` from a broker that does not send it.
-    wall_clock_ms: Option<i64>,
+    wall_clock_ms: i64,
     received_at: Duration,
 }
 
 impl BrokerClocks {
-    pub(crate) fn record(&mut self, broker: NodeId, wall_clock_ms: Option<i64>, now: Duration) {
+    pub(crate) fn record(&mut self, broker: NodeId, wall_clock_ms: i64, now: Duration) {
         self.0.insert(broker, ClockReading { wall_clock_ms, received_at: now });
     }
 
@@ -31,7 +30,7 @@ impl BrokerClocks {
         let clock = |(broker, reading): (&NodeId, &ClockReading)| {
             let since =
                 i64::try_from(now.saturating_sub(reading.received_at).as_millis()).unwrap_or(i64::MAX);
-            let wall_clock_ms = reading.wall_clock_ms.map(|then| then.saturating_add(since));
+            let wall_clock_ms = Some(reading.wall_clock_ms.saturating_add(since));
             BrokerClock { broker_id: broker.get(), wall_clock_ms }
         };
         voters.map(clock).collect()
@@ -48,12 +47,12 @@ mod tests {
         let two = NodeId::new(2);
         let gone = NodeId::new(3);
         let mut clocks = BrokerClocks::default();
-        clocks.record(one, Some(1), Duration::from_millis(10));
-        clocks.record(one, Some(5_000), Duration::from_millis(100));
-        clocks.record(two, None, Duration::from_millis(100));
-        clocks.record(gone, Some(7), Duration::from_millis(100));
+        clocks.record(one, 1, Duration::from_millis(10));
+        clocks.record(one, 5_000, Duration::from_millis(100));
+        clocks.record(two, 40, Duration::from_millis(100));
+        clocks.record(gone, 7, Duration::from_millis(100));
         let estimated = clocks.estimate(Duration::from_millis(350), |broker| broker != gone);
         let clock = |broker_id, wall_clock_ms| BrokerClock { broker_id, wall_clock_ms };
-        assert_eq!(estimated, [clock(1, Some(5_250)), clock(2, None)]);
+        assert_eq!(estimated, [clock(1, Some(5_250)), clock(2, Some(290))]);
     }
 }

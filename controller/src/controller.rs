@@ -281,6 +281,8 @@ impl Components {
             active_term,
             settings: settings.decisions.clone(),
             first_user,
+            data_upgrade: settings.data_upgrade.clone(),
+            fatal: self.fatal.clone(),
             timing: self.timing.clone(),
             closed_session_grace: settings.closed_session_grace,
             local: local.clone(),

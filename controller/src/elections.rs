@@ -39,9 +39,9 @@
 use std::sync::Arc;
 
 use vltava_metadata::{DamagedReplica, LeaderRecovery, MissingDirectory, PartitionImage};
+use vltava_model::NodeId;
 use vltava_model::racks::{BrokerRacks, MinInsync, PreferredRacks};
 use vltava_model::seeded::{SeededBug, seeded};
-use vltava_model::{Level, NodeId};
 
 use crate::reassignment;
 
@@ -128,7 +128,6 @@ pub struct PartitionChange<'a> {
     successor: Option<NodeId>,
     recovery: LeaderRecovery,
     may_complete_reassignment: bool,
-    level: Level,
 }
 
 enum ElectionOutcome {
@@ -164,15 +163,7 @@ impl<'a> PartitionChange<'a> {
             successor: None,
             recovery: before.leader_recovery,
             may_complete_reassignment: true,
-            level: Level::FIRST,
         }
-    }
-
-    /// Records what the cluster's feature level allows.
-    #[must_use]
-    pub fn at_level(mut self, level: Level) -> Self {
-        self.level = level;
-        self
     }
 
     /// Elects replicas on these brokers only where no other in sync may lead.
@@ -259,7 +250,6 @@ impl<'a> PartitionChange<'a> {
         let was_eligible = before.isr.contains(&node) || before.elr.contains(&node);
         if let Some(directory) = before.directory_of(node)
             && (was_eligible || before.last_known_elr.first() == Some(&node))
-            && self.level >= Level::MISSING_DIRECTORIES
         {
             self.missing_directories.push(MissingDirectory { node, directory, was_eligible });
         }
@@ -363,7 +353,7 @@ impl<'a> PartitionChange<'a> {
         if needs_new_epoch && !seeded(SeededBug::KeepsLeaderEpoch) {
             after.leader_epoch = after.leader_epoch.next();
         }
-        if matches!(elected, ElectionOutcome::Unclean(_)) && self.level >= Level::REVERT_DETECTION {
+        if matches!(elected, ElectionOutcome::Unclean(_)) {
             after.unclean_epoch = Some(after.leader_epoch);
         }
         after.partition_epoch = after.partition_epoch.next();

@@ -14,6 +14,7 @@ use vltava_raft_store::LogEngine;
 use vltava_storage::Storage;
 use vltava_transport::Dialer;
 
+use crate::decide::upgrade_data::DataUpgrade;
 use crate::decide::{self, FirstUser};
 
 /// Ends the process with a reason; injected, so that tests can observe it.
@@ -112,6 +113,8 @@ pub struct ControllerSettings {
     pub closed_session_grace: Duration,
     /// The feature levels that this controller reports. Tests use it to imitate another release.
     pub levels: LevelRange,
+    /// Whether metadata of an earlier release may be raised to the lowest supported feature level.
+    pub data_upgrade: DataUpgrade,
     /// The part of the config file that decisions read. Its values for dynamic configs also apply to the
     /// controller itself.
     pub decisions: decide::Settings,
@@ -129,6 +132,7 @@ impl Default for ControllerSettings {
             feed_bytes: 32 << 20,
             closed_session_grace: Duration::from_millis(150),
             levels: LevelRange::SUPPORTED,
+            data_upgrade: DataUpgrade::default(),
             decisions: decide::Settings::default(),
         }
     }

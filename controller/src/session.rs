@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tonic::Streaming;
 use vltava_metadata::BrokerState;
-use vltava_model::{BrokerEpoch, ErrorCode, IncarnationId, Level, MetadataOffset, NodeId};
+use vltava_model::{BrokerEpoch, ErrorCode, IncarnationId, MetadataOffset, NodeId};
 use vltava_proto::v1::{
     BrokerMessage, ControllerMessage, ErrorDetail, Heartbeat, HeartbeatReply, RegisterBroker, Registered,
     broker_message, controller_message,
@@ -155,7 +155,6 @@ impl Sessions {
         let mut active_terms = self.queue.active_term();
         let active_term = self.queue.active()?;
         let broker_offset = MetadataOffset::new(register.metadata_offset);
-        let reads_parts = levels(register.levels).contains(Level::SNAPSHOT_PARTS);
         let session = self.register(active_term.clone(), register, out).await?;
         let (heartbeat_sender, newest) = watch::channel(None);
         tokio::select! {
@@ -165,7 +164,7 @@ impl Sessions {
             }
             end = self.read_heartbeats(inbound, &session, heartbeat_sender) => end,
             end = self.send_replies(&session, newest) => end,
-            end = self.push_metadata(broker_offset, reads_parts, &session) => end,
+            end = self.push_metadata(broker_offset, &session) => end,
         }
     }
 
@@ -269,7 +268,9 @@ impl Sessions {
                     format!("the session of broker {node} is over: it was fenced or has a newer session");
                 return Err(SessionEnd::Error(status::detail(ErrorCode::StaleBrokerEpoch, text)));
             }
-            session.active_term.record_wall_clock(node, heartbeat.wall_clock_ms);
+            if let Some(wall_clock_ms) = heartbeat.wall_clock_ms {
+                session.active_term.record_wall_clock(node, wall_clock_ms);
+            }
             self.record_reports(session, &heartbeat);
             newest.send_replace(Some((heartbeat, timing)));
         }
@@ -363,12 +364,7 @@ impl Sessions {
     }
 
     /// Pushes records to the broker as they are committed.
-    async fn push_metadata(
-        &self,
-        from: MetadataOffset,
-        reads_parts: bool,
-        session: &Session,
-    ) -> Result<(), SessionEnd> {
+    async fn push_metadata(&self, from: MetadataOffset, session: &Session) -> Result<(), SessionEnd> {
         let mut next = from;
         let mut offsets = self.published.offsets();
         loop {
@@ -379,7 +375,7 @@ impl Sessions {
                     self.send_feed(session, FeedField::Records, &encoded).await?;
                     next = end;
                 }
-                FeedResult::Snapshot => next = self.push_snapshot(reads_parts, session).await?,
+                FeedResult::Snapshot => next = self.push_snapshot(session).await?,
                 FeedResult::Ahead => {
                     let text = format!(
                         "the broker has metadata up to {next}, more than this cluster: its metadata came from another cluster"
@@ -391,14 +387,10 @@ impl Sessions {
     }
 
     /// Returns the snapshot's offset.
-    async fn push_snapshot(
-        &self,
-        reads_parts: bool,
-        session: &Session,
-    ) -> Result<MetadataOffset, SessionEnd> {
+    async fn push_snapshot(&self, session: &Session) -> Result<MetadataOffset, SessionEnd> {
         let snapshot = self.snapshot.get(&self.published, &self.feed);
         let parts = snapshot.parts().await;
-        let (separate, last) = parts.split_at(if reads_parts { parts.len() - 1 } else { 0 });
+        let (separate, last) = parts.split_at(parts.len() - 1);
         for part in separate {
             self.send_feed(session, FeedField::SnapshotPart, std::slice::from_ref(part)).await?;
         }

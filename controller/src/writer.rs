@@ -18,14 +18,16 @@ use vltava_proto::v1::{MetadataEntry, MetadataRecord};
 use vltava_raft_store::{Command, RaftVote, VoterId};
 
 use crate::active_term::ActiveTerm;
+use crate::decide::upgrade_data::{self, DataUpgrade};
 use crate::decide::{self, FirstUser, MAX_ENTRY_BYTES, View, entries};
 use crate::liveness::{Liveness, SessionTimeouts};
+use crate::options::FatalHook;
 use crate::queue::{CompletionCallback, Job, JobResult, QueueError};
 use crate::raft::formation::BootstrapParameters;
 use crate::raft::leadership::{LeaderState, Leadership};
 use crate::raft::local_node::LocalNode;
 use crate::raft::peers::Peers;
-use crate::raft::{Raft, formation};
+use crate::raft::{Raft, formation, membership};
 use crate::state_machine::{ApplyOutcome, PublishedMetadata};
 use crate::timing::Timing;
 
@@ -43,6 +45,8 @@ pub(crate) struct Writer {
     pub active_term: watch::Sender<Option<Arc<ActiveTerm>>>,
     pub settings: decide::Settings,
     pub first_user: Option<FirstUser>,
+    pub data_upgrade: DataUpgrade,
+    pub fatal: FatalHook,
     pub timing: Timing,
     pub closed_session_grace: Duration,
     pub local: Arc<LocalNode>,
@@ -121,21 +125,29 @@ impl Writer {
                     .map(|decision| decision.records)
             };
             self.decide_internal(term, &active_term, first).await?;
-            if let Some(user) = user.filter(|_| level < Level::ACCESS_CONTROL) {
-                tracing::warn!(
-                    "the cluster begins without the first user {}, as there are no users at feature level {level}: run `vltava \
-                     upgrade finalize` when all nodes are upgraded, then `vltava users create`",
-                    user.name
-                );
-            }
+        } else if image.level() < Level::LOWEST {
+            self.upgrade_data(term, &active_term).await?;
         }
         self.decide_internal(term, &active_term, |view| {
             let activation = decide::record_evidence::activation(view);
-            Ok(activation.into_iter().chain(decide::activate::decide(view).records).collect())
+            Ok([activation].into_iter().chain(decide::activate::decide(view).records).collect())
         })
         .await?;
         tracing::info!(term, offset = %self.published.image().offset(), "this controller is active");
         self.active_term.send_replace(Some(active_term));
+        Ok(())
+    }
+
+    async fn upgrade_data(&mut self, term: u64, active_term: &ActiveTerm) -> Result<(), Resignation> {
+        let controllers = membership::controller_levels(&self.raft, &self.local, &self.peers).await;
+        let image = self.published.image();
+        let raise = upgrade_data::decide(&image, &self.data_upgrade, self.local.node(), &controllers)
+            .map_err(|why| {
+                (self.fatal)(why);
+                Resignation
+            })?;
+        self.decide_internal(term, active_term, |_| Ok(vec![raise])).await?;
+        tracing::info!(from = %image.level(), to = %Level::LOWEST, "the cluster's data is upgraded");
         Ok(())
     }
 

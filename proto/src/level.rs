@@ -11,7 +11,7 @@ impl From<LevelRange> for v1::LevelRange {
 }
 
 /// The levels that a node reports as supported. A missing range (release 0.1.0 sends none) or an invalid one
-/// counts as level 1 only.
+/// counts as level 1 only, which no running cluster admits.
 pub fn levels(sent: Option<v1::LevelRange>) -> LevelRange {
     fn read(sent: v1::LevelRange) -> Option<LevelRange> {
         LevelRange::new(Level::new(sent.lowest)?, Level::new(sent.highest)?)

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use tokio::task::JoinHandle;
 use vltava_access::{InvalidKeySource, Issuer, KeySource, TokenSettings};
 use vltava_broker_core::state::BrokerState;
-use vltava_model::Level;
 use vltava_node::config::{ListenerName, SecurityConfig};
 use vltava_node::metrics::{MetricValue, Sample};
 use vltava_security::sasl::Mechanism;
@@ -74,7 +73,7 @@ impl Issuers {
         self.all.iter().map(|issuer| tokio::spawn(issuer.clone().run(directory.cloned()))).collect()
     }
 
-    /// They write nothing before the upgrade is finalized.
+    /// They write nothing until a controller has accepted this broker, which may have to return to its former release.
     pub fn spawn_writers(
         &self,
         state: &Arc<BrokerState>,
@@ -85,7 +84,7 @@ impl Issuers {
             let state = state.clone();
             Some(tokio::spawn(async move {
                 let mut published = state.metadata_published();
-                while state.image().level() < Level::STORED_SIGNING_KEYS {
+                while state.image().cluster_id().is_none() {
                     if published.changed().await.is_err() {
                         return;
                     }

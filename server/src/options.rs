@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 use vltava_access::Access;
 use vltava_broker::{AdvertisedEndpoint, BrokerOptions, FatalReason, GroupOptions, TransactionOptions};
 use vltava_broker_core::options::MirrorSources;
-use vltava_controller::decide;
+use vltava_controller::decide::{self, upgrade_data::DataUpgrade};
 use vltava_controller::{ConfiguredVoter, ControllerOptions, ControllerSettings, FatalHook, Listen};
 use vltava_model::batch::MAX_BATCH_BYTES;
 use vltava_node::config::{
@@ -91,6 +91,11 @@ fn settings(config: &Config) -> ControllerSettings {
         // Followers that lag less than this need no snapshot.
         entries_kept: changes_between_snapshots / 2,
         feed_bytes: usize::try_from(feed_bytes).unwrap_or(usize::MAX),
+        data_upgrade: DataUpgrade {
+            has_consent: config.may_upgrade_data,
+            has_all_nodes: config.has_all_nodes,
+            deleting_variables: config.deleting_variables(),
+        },
         decisions: decide::Settings {
             file: config.shared.clone(),
             can_delete_topics: config.can_delete_topics,

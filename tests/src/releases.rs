@@ -7,6 +7,8 @@ use std::process::Command;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::{Cluster, ClusterOptions};
+
 /// The files of one node, unpacked into a temporary directory.
 pub struct Fixture {
     /// For example `0.3.0/killed-wal`.
@@ -17,24 +19,39 @@ pub struct Fixture {
 impl Fixture {
     /// One node of every release. `variant` is `killed` or `stopped`, a hyphen, and the metadata engine.
     pub fn of_every_release(variant: &str) -> Vec<Self> {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("releases");
-        let versions = fs::read_to_string(folder.join("versions")).expect("the releases are listed");
+        let versions = fs::read_to_string(folder().join("versions")).expect("the releases are listed");
         let versions = versions.lines().filter_map(|line| line.split_whitespace().next());
-        let fixtures: Vec<Self> = versions.map(|version| Self::unpack(&folder, version, variant)).collect();
+        let fixtures: Vec<Self> = versions.map(|version| Self::of(version, variant)).collect();
         assert!(!fixtures.is_empty());
         fixtures
     }
 
-    fn unpack(folder: &Path, version: &str, variant: &str) -> Self {
+    /// One node of one release.
+    pub fn of(version: &str, variant: &str) -> Self {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
         let status = Command::new("tar")
             .arg("-xf")
-            .arg(folder.join(format!("{version}.tar.xz")))
+            .arg(folder().join(format!("{version}.tar.xz")))
             .args(["--strip-components=1", variant])
             .current_dir(dir.path())
             .status();
         assert!(status.expect("tar runs").success(), "unpacking the data of {version} needs tar and xz");
         Self { name: format!("{version}/{variant}"), dir }
+    }
+
+    /// A cluster with the release's config, of which node 1 is to get its data. No node runs yet.
+    pub fn prepare(&self, options: ClusterOptions) -> Cluster {
+        eprintln!("opening {}", self.name);
+        let extra = self.manifest()["config"].as_str().expect("the config is text").to_owned();
+        Cluster::prepare(ClusterOptions { log_dirs: 2, extra, ..options })
+    }
+
+    /// Moves the data to node 1, and the remote store beside it.
+    pub fn install(&self, cluster: &Cluster) {
+        fs::rename(self.path("node"), cluster.data(1)).expect("the data can be moved");
+        if self.path("store").exists() {
+            fs::rename(self.path("store"), cluster.scratch().join("store")).expect("the store can be moved");
+        }
     }
 
     /// `node` holds `log0`, `log1` and `metadata`. From 0.3.0 on, there are also `store` and `backup`.
@@ -49,4 +66,8 @@ impl Fixture {
         let text = fs::read(self.path("manifest.json")).expect("the fixture has a manifest");
         serde_json::from_slice(&text).expect("the manifest is JSON")
     }
+}
+
+fn folder() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("releases")
 }

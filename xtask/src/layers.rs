@@ -72,7 +72,7 @@ const GRAPH: &[(&str, &[&str])] = &[
         "crates/tools/migration",
         &["kafka-client", "mirror", "registry", "schedule", "metadata", "proto", "model"],
     ),
-    ("crates/tools/deploy", &["transport"]),
+    ("crates/tools/deploy", &["transport", "model"]),
     ("crates/tools/search", &["client", "schemas", "filter", "proto", "model"]),
     ("crates/tools/query", &["filter", "proto", "model"]),
     ("crates/tools/health", &["client", "proto", "model"]),

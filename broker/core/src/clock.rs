@@ -87,17 +87,13 @@ impl Clock {
     /// number of brokers that have a vote on the time, including this one.
     pub fn update(&self, me: NodeId, clocks: &[BrokerClock], voters: usize) {
         let now = monotonic_ms();
-        let others = || clocks.iter().filter(|clock| clock.broker_id != me.get());
+        let others = clocks.iter().filter(|clock| clock.broker_id != me.get());
         let leads: Vec<i64> =
-            others().filter_map(|clock| Some(clock.wall_clock_ms?.saturating_sub(now))).collect();
-        // Nodes of release 0.1.0 report no time and have no vote: a broker with only such peers counts as
-        // alone.
-        let silent = others().filter(|clock| clock.wall_clock_ms.is_none()).count();
-        let brokers = if clocks.is_empty() { 1 } else { voters.saturating_sub(silent) };
+            others.filter_map(|clock| Some(clock.wall_clock_ms?.saturating_sub(now))).collect();
         let own = own_lead();
         let mut state = self.state();
         let before = (state.time.corrected_ms(), state.time.is_confirmed());
-        state.time.compare(now, own, &leads, brokers);
+        state.time.compare(now, own, &leads, voters);
         self.lead.store(state.time.at(0), Ordering::Relaxed);
         if (state.time.corrected_ms(), state.time.is_confirmed()) != before {
             self.corrected.notify_one();

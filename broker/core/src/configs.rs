@@ -9,7 +9,7 @@ use vltava_model::configs::share::ShareConfig;
 use vltava_model::configs::{
     self, BrokerLimits, CleanupPolicy, ClusterConfig, ConfigKey, ConfigScope, HealingConfig, TopicConfig,
 };
-use vltava_model::{ErrorCode, Level, Refusal};
+use vltava_model::{ErrorCode, Refusal};
 use vltava_node::config::{
     EffectiveProperty, Origin, Property, PropertyKind, kafka_property_advice, properties,
 };
@@ -22,7 +22,7 @@ use crate::options::groups;
 /// The config of a topic. Values that this release cannot parse are rejected when they are set, so such a
 /// value was recorded by a later release; the defaults replace it.
 pub fn resolve(image: &Image, options: &BrokerOptions, topic: &TopicImage) -> TopicConfig {
-    let file = |name: &str| file_value(image, options, name);
+    let file = |name: &str| file_value(options, name);
     let mut config = image.topic_config(topic, Some(options.node_id), &file).unwrap_or_else(|error| {
         tracing::error!(
             topic = %topic.name, %error,
@@ -31,21 +31,6 @@ pub fn resolve(image: &Image, options: &BrokerOptions, topic: &TopicImage) -> To
         );
         TopicConfig::default()
     });
-    if value_while_deferred(image, options, configs::table::CLEANUP_POLICY.cluster_name).is_some() {
-        // The default policy must not delete the old records that `compact` alone would keep.
-        let requested = |name: &str| options.static_configs.get(name).map(String::as_str);
-        let requested = image.topic_config(topic, Some(options.node_id), &requested);
-        config.cleanup.delete &= requested.is_ok_and(|requested| requested.cleanup.delete);
-    }
-    if image.level() < Level::COMPACTION {
-        // The config file may ask for compaction, but no other node would know.
-        config.cleanup = CleanupPolicy::DELETE;
-    }
-    if image.level() < Level::UNSAFE_CONFIGS {
-        // A refusal must not apply before the config that overrides it can be set.
-        config.allows_unsafe_growth = true;
-        config.allows_unsafe_redrive = true;
-    }
     config.mirror = image.mirrors().state(topic.id);
     if config.is_read_only_mirror() {
         // The log start follows the source's. The limits of tiered storage on local segments still apply.
@@ -60,50 +45,24 @@ pub fn resolve(image: &Image, options: &BrokerOptions, topic: &TopicImage) -> To
 }
 
 /// A config's value in the node's config file, command line or environment.
-fn file_value<'a>(image: &Image, options: &'a BrokerOptions, name: &str) -> Option<&'a str> {
-    let value = options.static_configs.get(name).filter(|_| !is_ignored_variable(image, options, name))?;
-    Some(value_while_deferred(image, options, name).unwrap_or(value))
-}
-
-/// Whether a limit comes from an environment variable that 0.4.0 ignored, and the upgrade is not finalized. A
-/// forgotten variable must not start to refuse clients or to expire producers during a rolling restart.
-fn is_ignored_variable(image: &Image, options: &BrokerOptions, name: &str) -> bool {
-    image.level() < Level::DYNAMIC_LIMITS
-        && options.properties.iter().any(|entry| entry.property.name == name && entry.is_deferred_limit())
-}
-
-/// What replaces an environment variable that must not delete anything before the upgrade is finalized.
-fn value_while_deferred(image: &Image, options: &BrokerOptions, name: &str) -> Option<&'static str> {
-    if image.level() >= Level::RETENTION_VARIABLES {
-        return None;
-    }
-    options.properties.iter().find(|entry| entry.property.name == name)?.value_while_deferred()
-}
-
-/// Committed offsets do not expire while the variable for their retention is deferred.
-pub fn may_expire_offsets(image: &Image, options: &BrokerOptions) -> bool {
-    value_while_deferred(image, options, "offsets.retention.minutes").is_none()
+fn file_value<'a>(options: &'a BrokerOptions, name: &str) -> Option<&'a str> {
+    options.static_configs.get(name).map(String::as_str)
 }
 
 /// The config of the cluster, or the defaults if a later release recorded a value that this one cannot parse.
 pub fn cluster(image: &Image, options: &BrokerOptions) -> ClusterConfig {
-    let file = |name: &str| options.static_configs.get(name).map(String::as_str);
+    let file = |name: &str| file_value(options, name);
     image.cluster_config(&file).unwrap_or_default()
 }
 
 /// The configs of self-healing, as far as this broker's config file and the metadata set them.
 pub fn healing(image: &Image, options: &BrokerOptions) -> HealingConfig {
-    image.healing_config(&|name| options.static_configs.get(name).map(String::as_str))
+    image.healing_config(&|name| file_value(options, name))
 }
 
-/// This broker's resource limits, as far as the cluster's feature level allows them.
+/// This broker's resource limits.
 pub fn limits(image: &Image, options: &BrokerOptions) -> BrokerLimits {
-    let file = |name: &str| file_value(image, options, name);
-    let mut limits = image.broker_limits(options.node_id, &file);
-    if image.level() < Level::LARGE_JOURNAL {
-        limits.journal_bytes = 0;
-    }
-    limits
+    image.broker_limits(options.node_id, &|name| file_value(options, name))
 }
 
 /// This broker's `sasl.kerberos.principal.to.local.rules`.
@@ -170,12 +129,9 @@ pub fn effective(image: &Image, options: &BrokerOptions, target: &ConfigTarget) 
             (ConfigScope::Cluster, subscription::KEYS.map(|key| (key.name(), key)).into())
         }
     };
-    // Tools write described configs back, which must not fail during an upgrade.
-    let is_too_new =
-        |key| image.level() < Level::IGNORED_GROUP_CONFIGS && configs::kafka::GROUP_KEYS.contains(&key);
     // Topic configs that Kafka has removed are shown only where they are set.
     let is_shown = |(name, key): &(&str, &'static ConfigKey)| {
-        !(is_former(key) || is_too_new(*key)) || image.configs().value(target, name).is_some()
+        !is_former(key) || image.configs().value(target, name).is_some()
     };
     let shared = listed.into_iter().filter(is_shown).map(|(name, key)| EffectiveConfig {
         name,
@@ -244,7 +200,7 @@ fn layers(
         add(name, set(&ConfigTarget::Broker(node), name), ConfigSource::Broker);
     }
     add(name, set(&ConfigTarget::Cluster, name), ConfigSource::Cluster);
-    add(name, file_value(image, options, name).map(str::to_owned), ConfigSource::File);
+    add(name, file_value(options, name).map(str::to_owned), ConfigSource::File);
     add(name, Some(image.own_default(name).unwrap_or(key.default).to_owned()), ConfigSource::Default);
     let is_override =
         |entry: &EffectiveProperty| entry.property.name == name && entry.origin == Origin::Override;
@@ -363,111 +319,5 @@ fn config_entry(config: EffectiveConfig) -> ConfigEntry {
         secret: value.is_none(),
         without_effect: matches!(config.kind, PropertyKind::Shared(key) if !key.has_effect),
         value: value.unwrap_or_default(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use vltava_metadata::record;
-    use vltava_model::{ClusterId, MetadataOffset, PartitionIndex, TopicId, TopicPartition};
-    use vltava_storage::MemoryStorage;
-
-    use super::*;
-    use crate::testing;
-
-    #[test]
-    fn a_group_config_is_described_only_when_it_can_be_set() {
-        let options = testing::options(&MemoryStorage::new());
-        for (level, is_described) in [(Level::DYNAMIC_LIMITS, false), (Level::IGNORED_GROUP_CONFIGS, true)] {
-            let mut image = Image::empty();
-            image
-                .apply(MetadataOffset::ZERO, &[record::cluster(ClusterId::new(5)), record::level(level)])
-                .unwrap();
-            let described = effective(&image, &options, &ConfigTarget::Group("workers".into()));
-            assert_eq!(described.iter().any(|it| it.name == "share.assignment.interval.ms"), is_described);
-        }
-    }
-
-    #[test]
-    fn the_journal_grows_only_when_a_rollback_is_ruled_out() {
-        let mut options = testing::options(&MemoryStorage::new());
-        options.static_configs.insert("log.journal.max.bytes".into(), "1000000000".into());
-        for (level, bytes) in [(Level::MIRRORS, 0), (Level::LARGE_JOURNAL, 1_000_000_000)] {
-            let mut image = Image::empty();
-            image
-                .apply(MetadataOffset::ZERO, &[record::cluster(ClusterId::new(5)), record::level(level)])
-                .unwrap();
-            assert_eq!(limits(&image, &options).journal_bytes, bytes);
-        }
-    }
-
-    #[test]
-    fn limits_from_variables_that_were_ignored_wait_for_the_feature_level() {
-        for (origin, level, applies) in [
-            (Origin::Environment, Level::MIRRORS, false),
-            (Origin::Environment, Level::DYNAMIC_LIMITS, true),
-            (Origin::File, Level::MIRRORS, true),
-        ] {
-            let mut options = testing::options(&MemoryStorage::new());
-            let property = properties().iter().find(|property| property.name == "max.connections").unwrap();
-            options.properties.push(EffectiveProperty { property, value: Some("7".into()), origin });
-            options.static_configs.insert(property.name.into(), "7".into());
-            let mut image = Image::empty();
-            image
-                .apply(MetadataOffset::ZERO, &[record::cluster(ClusterId::new(5)), record::level(level)])
-                .unwrap();
-            assert_eq!(limits(&image, &options).connections == 7, applies, "{origin:?}");
-        }
-    }
-
-    #[test]
-    fn variables_that_delete_data_wait_for_the_feature_level() {
-        let mut options = testing::options(&MemoryStorage::new());
-        for (name, value) in [
-            ("log.retention.ms", "2000"),
-            ("log.cleanup.policy", "compact"),
-            ("offsets.retention.minutes", "1"),
-        ] {
-            let property = properties().iter().find(|property| property.name == name).unwrap();
-            options.properties.push(EffectiveProperty {
-                property,
-                value: Some(value.into()),
-                origin: Origin::Environment,
-            });
-            options.static_configs.insert(name.into(), value.into());
-        }
-        let partition = TopicPartition::new(TopicId::new(1), PartitionIndex::new(0));
-        for (level, retention_ms, applies) in
-            [(Level::COMPACTION, 604_800_000, false), (Level::RETENTION_VARIABLES, 2_000, true)]
-        {
-            let mut image = Image::empty();
-            let records = [
-                record::cluster(ClusterId::new(5)),
-                record::level(level),
-                record::partition(partition, &testing::single_replica()),
-                record::topic_of_kind(partition.topic, "orders", false),
-            ];
-            image.apply(MetadataOffset::ZERO, &records).unwrap();
-            let config = resolve(&image, &options, image.topic_named("orders").unwrap());
-            assert_eq!(config.retention_ms, Some(retention_ms));
-            assert_eq!((config.cleanup.compact, config.cleanup.delete), (applies, false));
-            assert_eq!(may_expire_offsets(&image, &options), applies);
-        }
-    }
-
-    #[test]
-    fn refusals_apply_only_when_they_can_be_overridden() {
-        let options = testing::options(&MemoryStorage::new());
-        let partition = TopicPartition::new(TopicId::new(1), PartitionIndex::new(0));
-        for (level, is_allowed) in [(Level::SHARE_GROUPS, true), (Level::UNSAFE_CONFIGS, false)] {
-            let records = [
-                record::level(level),
-                record::partition(partition, &testing::single_replica()),
-                record::topic(partition.topic, "orders"),
-            ];
-            let image = Image::empty().replayed(MetadataOffset::ZERO, &records).unwrap();
-            let config = resolve(&image, &options, image.topic_named("orders").unwrap());
-            assert_eq!([config.allows_unsafe_growth, config.allows_unsafe_redrive], [is_allowed; 2]);
-        }
     }
 }

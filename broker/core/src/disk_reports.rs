@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
-use vltava_model::{DirectoryId, Level, PartitionIndex, TopicId, TopicPartition};
+use vltava_model::{DirectoryId, PartitionIndex, TopicId, TopicPartition};
 use vltava_proto::v1::{DirectoryMove, DiskUsage, ReplicaUsage, ReportDisksRequest, ReportDisksResponse};
 use vltava_storage::FileSystemSpace;
 
@@ -49,7 +49,6 @@ pub async fn run(state: Arc<BrokerState>) {
                 wants_replicas = response.wants_replicas;
                 apply(&state, &response);
             }
-            // This includes a controller of an earlier release.
             Err(status) => tracing::debug!(%status, "cannot report the disk usage to the controller"),
         }
         if has_replicas || !wants_replicas {
@@ -68,7 +67,7 @@ async fn send(state: &BrokerState, request: ReportDisksRequest) -> Result<Report
 
 /// The controller has checked that the replicas fit, so this needs no disk.
 fn apply(state: &BrokerState, response: &ReportDisksResponse) {
-    if !response.is_healing_on || state.image().level() < Level::DIRECTORY_MOVES {
+    if !response.is_healing_on {
         return state.directory_moves.cancel_automatic();
     }
     for planned in &response.moves {

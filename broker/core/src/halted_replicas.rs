@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use tokio::sync::Notify;
 use vltava_metadata::{Image, PartitionImage};
-use vltava_model::{LeaderEpoch, Level, TopicPartition};
+use vltava_model::{LeaderEpoch, TopicPartition};
 use vltava_partition::{Alarm, DivergenceAction};
 use vltava_proto::v1::ReplicaCondition;
 use vltava_threads::lock;
@@ -73,8 +73,7 @@ impl HaltedReplicas {
             let is_due = halt.is_ahead
                 && !halt.is_outvoted
                 && state.leader_epoch == halt.leader_epoch
-                && state.isr.len() == 1
-                && image.level() >= Level::REVERT_DETECTION;
+                && state.isr.len() == 1;
             is_due.then(|| DamageReport {
                 partition: *partition,
                 leader_epoch: halt.leader_epoch,

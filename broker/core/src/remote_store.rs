@@ -50,8 +50,6 @@ pub struct RemoteStore {
 /// What the cluster's metadata say about the store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ExpectedStore {
-    /// The feature level is too low to record a store.
-    BeforeFinalize,
     /// No broker has recorded a store yet.
     Unclaimed,
     Recorded(StoreId),

@@ -335,6 +335,11 @@ impl BrokerState {
         }
     }
 
+    /// [`Self::check_metadata`] for the current image.
+    pub fn require_metadata(&self) -> Result<(), Refusal> {
+        self.check_metadata(&self.image())
+    }
+
     fn stale_metadata(&self, why: &str) -> Refusal {
         let refusal = self.controller.refusal();
         let why = refusal.as_deref().map_or(why, String::as_str);

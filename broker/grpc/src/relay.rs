@@ -1,6 +1,6 @@
 //! Calls that this broker makes to leaders and coordinators for clients of `Queue` and `PubSub`.
 //!
-//! They use the same services as direct clients, so brokers of earlier releases understand them. This broker checks
+//! They use the same services as direct clients. This broker checks
 //! the client's permissions and quotas itself, because the other one may see only the node.
 
 use std::sync::Arc;

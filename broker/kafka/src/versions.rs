@@ -5,7 +5,7 @@ use vltava_kafka::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 use vltava_kafka::{ApiKey, frame_response};
-use vltava_model::{ClusterId, ErrorCode, Level, NodeId};
+use vltava_model::{ClusterId, ErrorCode, NodeId};
 
 use super::apis::with_apis;
 use super::context::{Context, PendingReply, Reply};
@@ -18,32 +18,16 @@ const FEATURES: &[(&str, i16, i16)] = &[
     ("group.version", 0, 1),
     ("kraft.version", 0, 1),
     ("metadata.version", 7, 33),
-    SHARE_GROUPS,
-    STREAMS_GROUPS,
-    TRANSACTIONS,
-];
-
-/// Level 2 tells clients that each commit or abort bumps the epoch, and that partitions need not be added to
-/// a transaction (KIP-890). Advertised once every node of the cluster supports transactions.
-const TRANSACTIONS: (&str, i16, i16) = ("transaction.version", 0, 2);
-
-/// Level 1 has share groups, level 2 their dead letters. Advertised, with their APIs, once every node knows them.
-const SHARE_GROUPS: (&str, i16, i16) = ("share.version", 0, 2);
-const SHARE_APIS: [ApiKey; 7] = [
-    ApiKey::ShareGroupHeartbeat,
-    ApiKey::ShareGroupDescribe,
-    ApiKey::ShareFetch,
-    ApiKey::ShareAcknowledge,
-    ApiKey::DescribeShareGroupOffsets,
-    ApiKey::AlterShareGroupOffsets,
-    ApiKey::DeleteShareGroupOffsets,
+    // Level 1 has share groups, level 2 their dead letters.
+    ("share.version", 0, 2),
+    ("streams.version", 0, 1),
+    // Level 2 tells clients that each commit or abort bumps the epoch, and that partitions need not be added to a
+    // transaction (KIP-890).
+    ("transaction.version", 0, 2),
 ];
 
 /// Advertised only while a subscription exists, so that the clients of other clusters send no extra requests.
 const TELEMETRY_APIS: [ApiKey; 2] = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
-
-const STREAMS_GROUPS: (&str, i16, i16) = ("streams.version", 0, 1);
-const STREAMS_APIS: [ApiKey; 2] = [ApiKey::StreamsGroupHeartbeat, ApiKey::StreamsGroupDescribe];
 
 /// Clients from this version on can read a supported feature whose lowest level is 0.
 const KNOWS_LEVEL_0: i16 = 4;
@@ -74,28 +58,9 @@ fn advertised(key: ApiKey) -> ApiVersion {
     ApiVersion { api_key: key.number(), min_version, max_version: last }
 }
 
-/// The features of a cluster at this level.
-fn features(level: Level) -> impl Iterator<Item = &'static (&'static str, i16, i16)> {
-    FEATURES.iter().filter(move |feature| match **feature {
-        TRANSACTIONS => level >= Level::TRANSACTIONS,
-        STREAMS_GROUPS => level >= Level::STREAMS_GROUPS,
-        SHARE_GROUPS => level >= Level::SHARE_GROUPS,
-        _ => true,
-    })
-}
-
-/// The level of one of Kafka's features, if it is known and enabled.
-pub fn finalized_level(level: Level, feature: &str) -> Option<i16> {
-    features(level).find(|(name, ..)| *name == feature).map(|(.., max)| *max)
-}
-
-/// The APIs of a cluster at this level.
-fn apis(level: Level) -> impl Iterator<Item = ApiKey> {
-    SERVED
-        .iter()
-        .copied()
-        .filter(move |key| level >= Level::SHARE_GROUPS || !SHARE_APIS.contains(key))
-        .filter(move |key| level >= Level::STREAMS_GROUPS || !STREAMS_APIS.contains(key))
+/// The level of one of Kafka's features, if it is known.
+pub fn finalized_level(feature: &str) -> Option<i16> {
+    FEATURES.iter().find(|(name, ..)| *name == feature).map(|(.., max)| *max)
 }
 
 pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersionsResponse {
@@ -110,11 +75,12 @@ pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersio
     }
     let image = context.state.image();
     let has_subscriptions = image.configs().subscriptions().next().is_some();
-    let supported =
-        features(image.level()).filter(|(_, min, _)| *min > 0 || context.version >= KNOWS_LEVEL_0);
+    let supported = FEATURES.iter().filter(|(_, min, _)| *min > 0 || context.version >= KNOWS_LEVEL_0);
     ApiVersionsResponse {
         error_code: NONE,
-        api_keys: apis(image.level())
+        api_keys: SERVED
+            .iter()
+            .copied()
             .filter(|key| *key != ApiKey::VltavaExport || mirror_export::is_advertised_to(&context.caller))
             .filter(|key| has_subscriptions || !TELEMETRY_APIS.contains(key))
             .map(advertised)
@@ -127,7 +93,8 @@ pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersio
             })
             .collect(),
         finalized_features_epoch: i64::try_from(image.offset().get()).unwrap_or(i64::MAX),
-        finalized_features: features(image.level())
+        finalized_features: FEATURES
+            .iter()
             .map(|(name, _, max)| FinalizedFeatureKey {
                 name: (*name).to_owned(),
                 max_version_level: *max,
@@ -274,31 +241,6 @@ mod tests {
 92 DeleteShareGroupOffsets 0-0
 22000 VltavaExport 0-0";
         assert_eq!(all.join("\n"), expected);
-    }
-
-    #[test]
-    fn transactions_are_advertised_once_every_node_supports_them() {
-        let are_shown = |level| features(level).any(|feature| *feature == TRANSACTIONS);
-        assert!(!are_shown(Level::FIRST) && are_shown(Level::TRANSACTIONS));
-    }
-
-    #[test]
-    fn share_groups_are_advertised_once_every_node_supports_them() {
-        let shown = |level| {
-            (
-                features(level).any(|feature| *feature == SHARE_GROUPS),
-                apis(level).any(|key| key == ApiKey::ShareFetch),
-            )
-        };
-        assert_eq!([shown(Level::TRANSACTIONS), shown(Level::SHARE_GROUPS)], [(false, false), (true, true)]);
-    }
-
-    #[test]
-    fn streams_groups_are_advertised_once_every_node_supports_them() {
-        for (level, is_shown) in [(Level::MIRRORS, false), (Level::STREAMS_GROUPS, true)] {
-            assert_eq!(features(level).any(|feature| *feature == STREAMS_GROUPS), is_shown);
-            assert_eq!(STREAMS_APIS.map(|api| apis(level).any(|key| key == api)), [is_shown; 2]);
-        }
     }
 
     #[test]

@@ -48,6 +48,10 @@ pub struct ServerArgs {
     #[arg(long, value_enum, default_value_t)]
     pub log_format: LogFormat,
 
+    /// Upgrade data from before release 0.6.0. Stop all nodes first; this cannot be undone
+    #[arg(long)]
+    pub upgrade_data: bool,
+
     /// Validate the config file and its certificates, print warnings and exit
     #[arg(long)]
     pub check: bool,

@@ -76,7 +76,8 @@ async fn start(configs: Vec<Config>, fatal: FatalHandler) -> Result<Vec<NodeHand
     let connections_max = configs.iter().map(|config| config.limits.connections_max).min().unwrap_or(0);
     let descriptors = Descriptors::share(limits::raise_open_files(), configs.len(), connections_max);
     let mut nodes = Vec::new();
-    for config in configs {
+    for mut config in configs {
+        config.has_all_nodes = true;
         let notes = Home::of_process().mount_notes_directory();
         match run_node(config, crate::VERSION, descriptors, fatal.clone(), watch::Sender::default(), notes)
             .await

@@ -1,25 +1,13 @@
 //! Checks shared by all changes of ACLs, users and quotas.
 
 use vltava_metadata::error::RecordError;
-use vltava_model::{ErrorCode, Level};
+use vltava_model::ErrorCode;
 
-use super::{Refusal, View};
+use super::Refusal;
 
 /// The longest name of a resource, principal, user or client, in bytes: the names in certificates are the
 /// longest ones that occur.
 const NAME_MAX_BYTES: usize = 1_024;
-
-/// Refuses what release 0.1.0 could not read.
-pub(super) fn check_level(view: &View) -> Result<(), Refusal> {
-    if view.image.level() < Level::ACCESS_CONTROL {
-        return Err(Refusal::new(
-            ErrorCode::UnsupportedVersion,
-            "ACLs, users and quotas are not available until the upgrade is finalized: run `vltava upgrade \
-             finalize`",
-        ));
-    }
-    Ok(())
-}
 
 /// Refuses names that take too much memory: each node keeps all of them.
 pub(super) fn check_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<(), Refusal> {

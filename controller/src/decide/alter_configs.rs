@@ -197,20 +197,12 @@ pub(super) fn check_value(view: &View, scope: ConfigScope, name: &str, value: &s
     if is_name_of(&table::KERBEROS_PRINCIPAL_RULES, name) {
         value.parse::<KerberosRules>().map_err(|error| invalid(format!("{name}: {error}")))?;
     }
-    let is_unreadable = |gated: &GatedConfig| {
-        is_name_of(gated.key, name)
-            && view.image.level() < gated.level
-            && !(gated.is_readable)(gated.key, value)
-    };
-    let is_limit = table::LIMIT_KEYS.iter().any(|limit| is_name_of(limit, name));
-    // Release 0.4.0 reads only plain fractions.
-    let has_exponent = key.kind == configs::ConfigKind::Ratio && value.contains(['e', 'E']);
-    if GATED_CONFIGS.iter().any(is_unreadable)
-        || (name.starts_with("sasl.kerberos.") && view.image.level() < Level::KERBEROS_CONFIGS)
-        || (configs::kafka::GROUP_KEYS.contains(&key) && view.image.level() < Level::IGNORED_GROUP_CONFIGS)
-        || ((is_limit || has_exponent) && view.image.level() < Level::DYNAMIC_LIMITS)
+    let leader_acks = &table::UNSAFE_LEADER_ACKS_ENABLE;
+    // Release 0.6.0 would fall back to the defaults for all configs of such a topic, including those that retain records.
+    if is_name_of(leader_acks, name)
+        && value != leader_acks.default
+        && view.image.level() < Level::LEADER_ACKS_CONFIG
     {
-        let value = if value.is_empty() { "an empty value" } else { value };
         let what = format!(
             "{name} can't be set to {value} until the upgrade is finalized: run `vltava upgrade \
                  finalize`"
@@ -219,87 +211,6 @@ pub(super) fn check_value(view: &View, scope: ConfigScope, name: &str, value: &s
     }
     Ok(())
 }
-
-/// A config with values that earlier releases can't read. They would fall back to the defaults for all
-/// configs of such a topic, including those that retain records.
-struct GatedConfig {
-    key: &'static configs::ConfigKey,
-    /// From this level on all nodes can read every value.
-    level: Level,
-    /// Whether a value is readable below that level.
-    is_readable: fn(&configs::ConfigKey, &str) -> bool,
-}
-
-const fn gated(key: &'static configs::ConfigKey, level: Level) -> GatedConfig {
-    GatedConfig { key, level, is_readable: |key, value| value == key.default }
-}
-
-const fn streams_config(key: &'static configs::ConfigKey) -> GatedConfig {
-    GatedConfig { key, level: Level::STREAMS_GROUPS, is_readable: |_, _| false }
-}
-
-/// The largest `max.message.bytes` before [`Level::MESSAGES_OF_ANY_SIZE`].
-const FORMER_MESSAGE_MAX_BYTES: u64 = 100 << 20;
-
-const GATED_CONFIGS: &[GatedConfig] = &[
-    GatedConfig { key: &table::GROUPS_CLAIM, level: Level::TOKEN_GROUPS, is_readable: |_, _| false },
-    gated(&table::COMPRESSION_TYPE, Level::COMPRESSION),
-    gated(&table::CLEANUP_POLICY, Level::COMPACTION),
-    gated(&table::DELETE_RETENTION_MS, Level::COMPACTION),
-    gated(&table::MIN_CLEANABLE_DIRTY_RATIO, Level::COMPACTION),
-    gated(&table::MIN_COMPACTION_LAG_MS, Level::COMPACTION),
-    gated(&table::MAX_COMPACTION_LAG_MS, Level::COMPACTION),
-    gated(&table::RETENTION_UNTIL_CONSUMED, Level::RETENTION_UNTIL_CONSUMED),
-    gated(&table::RETENTION_UNTIL_CONSUMED_MAX_BYTES, Level::RETENTION_UNTIL_CONSUMED),
-    gated(&table::CORDONED_LOG_DIRS, Level::CORDONED_BROKERS),
-    gated(&table::DRAINED, Level::DRAINED_BROKERS),
-    gated(&table::DRAINED_LEAVE_ISR, Level::STANDBY_REPLICAS),
-    gated(&table::MIN_INSYNC_RACKS, Level::RACK_CONFIGS),
-    gated(&table::LEADER_PREFERRED_RACKS, Level::RACK_CONFIGS),
-    gated(&table::DELETE_PROTECTION, Level::DELETE_PROTECTION),
-    gated(&table::DELIVER_TO, Level::SCHEDULED_DELIVERY),
-    gated(&table::RESTORE_IN_PROGRESS, Level::BACKUPS),
-    gated(&table::KEY_SCHEMA_VALIDATION, Level::SCHEMA_REGISTRY),
-    gated(&table::KEY_SUBJECT_NAME_STRATEGY, Level::SCHEMA_REGISTRY),
-    gated(&table::VALUE_SCHEMA_VALIDATION, Level::SCHEMA_REGISTRY),
-    gated(&table::VALUE_SUBJECT_NAME_STRATEGY, Level::SCHEMA_REGISTRY),
-    gated(&table::SCHEMA_REGISTRY_OWNER, Level::SCHEMA_REGISTRY),
-    gated(&table::SCHEMA_REGISTRY_RESERVED_IDS, Level::SCHEMA_REGISTRY),
-    gated(&table::SCHEMA_REGISTRY_REGISTER_REQUIRES_ALTER, Level::SCHEMA_GOVERNANCE),
-    gated(&table::SCHEMA_REGISTRY_WARN_FROM_OFFSET, Level::SCHEMA_GOVERNANCE),
-    gated(&table::UNSAFE_LEADER_ACKS_ENABLE, Level::LEADER_ACKS_CONFIG),
-    gated(&table::UNSAFE_PARTITION_GROWTH_ENABLE, Level::UNSAFE_CONFIGS),
-    gated(&table::UNSAFE_REDRIVE_ENABLE, Level::UNSAFE_CONFIGS),
-    gated(&table::FOLLOWER_REBUILD_THROTTLED_RATE, Level::DYNAMIC_LIMITS),
-    gated(&vltava_model::configs::share::ACQUIRE_POLICY, Level::ACQUIRE_POLICY),
-    gated(&vltava_model::configs::share::DEAD_LETTER_MAX_ROUNDS, Level::DEAD_LETTER_ROUNDS),
-    streams_config(&configs::streams::SESSION_TIMEOUT_MS),
-    streams_config(&configs::streams::HEARTBEAT_INTERVAL_MS),
-    streams_config(&configs::streams::ASSIGNMENT_INTERVAL_MS),
-    streams_config(&configs::streams::INITIAL_REBALANCE_DELAY_MS),
-    streams_config(&configs::streams::NUM_STANDBY_REPLICAS),
-    GatedConfig { key: &table::LOG_JOURNAL_MAX_AGE_MS, level: Level::JOURNAL_AGE, is_readable: |_, _| false },
-    GatedConfig {
-        key: &table::SELF_HEALING_MODE,
-        level: Level::SELF_HEALING,
-        is_readable: |_, value| value != "on",
-    },
-    GatedConfig {
-        key: &table::CLEANUP_POLICY,
-        level: Level::EMPTY_CLEANUP_POLICY,
-        is_readable: |_, value| !value.is_empty(),
-    },
-    GatedConfig {
-        key: &table::REMOTE_STORAGE_ENABLE,
-        level: Level::TIERED_STORAGE,
-        is_readable: |_, value| value.eq_ignore_ascii_case("false"),
-    },
-    GatedConfig {
-        key: &table::MAX_MESSAGE_BYTES,
-        level: Level::MESSAGES_OF_ANY_SIZE,
-        is_readable: |_, value| value.parse().is_ok_and(|bytes: u64| bytes <= FORMER_MESSAGE_MAX_BYTES),
-    },
-];
 
 fn invalid(what: String) -> Refusal {
     Refusal::new(ErrorCode::InvalidConfig, what)
@@ -329,10 +240,7 @@ fn read_target(
         ConfigTarget::Topic(_) => Ok((target, Some(ConfigScope::Topic))),
         ConfigTarget::Broker(_) => Ok((target, Some(ConfigScope::Broker))),
         ConfigTarget::Cluster => Ok((target, Some(ConfigScope::Cluster))),
-        ConfigTarget::Group(_) if view.image.level() < Level::GROUP_CONFIGS => Err(Refusal::new(
-            ErrorCode::UnsupportedVersion,
-            "group configs are not available until the upgrade is finalized: run `vltava upgrade finalize`",
-        )),
+
         ConfigTarget::Group(id) if id.len() > MAX_GROUP_BYTES => Err(Refusal::new(
             ErrorCode::InvalidRequest,
             format!("a group id can have at most {MAX_GROUP_BYTES} bytes"),
@@ -344,11 +252,6 @@ fn read_target(
 }
 
 fn check_subscription(view: &View, target: &ConfigTarget, name: &str) -> Result<(), Refusal> {
-    if view.image.level() < Level::CLIENT_METRICS {
-        let what =
-            "client metrics are not available until the upgrade is finalized: run `vltava upgrade finalize`";
-        return Err(Refusal::new(ErrorCode::UnsupportedVersion, what));
-    }
     if name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
         let what = format!(
             "a subscription's name can have at most {NAME_BYTES_MAX} bytes, and no control characters"

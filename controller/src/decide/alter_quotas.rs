@@ -7,7 +7,7 @@ use vltava_metadata::record;
 use vltava_model::access::{QuotaEntity, QuotaKey};
 use vltava_proto::v1::{AlterQuotasRequest, AlterQuotasResponse, QuotaRecord};
 
-use super::access_rules::{check_level, check_names, invalid, malformed, too_many};
+use super::access_rules::{check_names, invalid, malformed, too_many};
 use super::{Decision, Refusal, View};
 
 /// How many quotas a cluster may have: each broker keeps all of them.
@@ -16,10 +16,9 @@ const QUOTAS_MAX: usize = vltava_metadata::AccessImage::ENTRIES_MAX;
 /// Sets quotas, and removes those without a value.
 ///
 /// # Errors
-/// UNSUPPORTED_VERSION while the cluster's feature level is too low; INVALID_REQUEST for an invalid quota, or
+/// INVALID_REQUEST for an invalid quota, or
 /// one that is named twice; POLICY_VIOLATION for too many.
 pub fn decide(view: &View, request: &AlterQuotasRequest) -> Result<Decision<AlterQuotasResponse>, Refusal> {
-    check_level(view)?;
     let known = view.image.access();
     let mut changes: BTreeMap<(QuotaEntity, QuotaKey), Option<f64>> = BTreeMap::new();
     for quota in &request.quotas {

@@ -14,18 +14,14 @@ use vltava_security::principal::Principal;
 use vltava_security::sasl::MAX_NAME;
 use vltava_security::sasl::scram::{ALLOWED_ITERATIONS, MAX_SALT};
 
-use super::access_rules::{check_level, too_many};
+use super::access_rules::too_many;
 use super::{Decision, Refusal, View};
 
 /// How many users a cluster may have: each node keeps all of them.
 const USERS_MAX: usize = vltava_metadata::AccessImage::ENTRIES_MAX;
 
 /// Sets and deletes passwords; each change succeeds or fails by itself.
-///
-/// # Errors
-/// UNSUPPORTED_VERSION while the cluster's feature level is too low.
 pub fn decide(view: &View, request: &AlterUsersRequest) -> Result<Decision<AlterUsersResponse>, Refusal> {
-    check_level(view)?;
     let known = view.image.access();
     let mut counts: BTreeMap<(&str, i32), u32> = BTreeMap::new();
     let set = request.set.iter().map(|change| (&*change.name, change.mechanism));

@@ -24,8 +24,7 @@ impl FirstUser {
     }
 }
 
-/// Gives a cluster its id and its initial feature level, one that all voters can read. Creates the first
-/// user, if that level supports users.
+/// Gives a cluster its id and its initial feature level, one that all voters can read. Creates the first user.
 ///
 /// # Errors
 /// When the log is not empty.
@@ -40,14 +39,12 @@ pub fn decide(
     }
     let mut records = vec![record::cluster(cluster), record::level(level)];
     // A dynamic config would override the config file, and tools that replace all configs would delete it.
-    if level >= Level::SELF_HEALING {
-        records.push(record::healing(HealingRecord {
-            is_on_by_default: true,
-            is_replicated_by_default: level >= Level::REPLICATED_BY_DEFAULT,
-            ..HealingRecord::default()
-        }));
-    }
-    if let Some(user) = first_user.filter(|_| level >= Level::ACCESS_CONTROL) {
+    records.push(record::healing(HealingRecord {
+        is_on_by_default: true,
+        is_replicated_by_default: true,
+        ..HealingRecord::default()
+    }));
+    if let Some(user) = first_user {
         records.extend(alter_users::login_secret(view));
         records.extend(user.credentials.iter().map(|credential| record::scram(&user.name, credential)));
     }

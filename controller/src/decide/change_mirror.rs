@@ -6,7 +6,7 @@ mod replacement;
 mod settings;
 mod transitions;
 
-use vltava_model::{ErrorCode, Level};
+use vltava_model::ErrorCode;
 use vltava_proto::v1::change_mirror_request::Change;
 use vltava_proto::v1::{ChangeMirrorRequest, ChangeMirrorResponse};
 
@@ -19,10 +19,6 @@ const FORMER_IDS_MAX: usize = 16;
 /// RESOURCE_NOT_FOUND for an unknown mirror; INVALID_UPDATE_VERSION after a concurrent change; POLICY_VIOLATION
 /// for a change that the current state forbids.
 pub fn decide(view: &View, request: &ChangeMirrorRequest) -> Result<Decision<ChangeMirrorResponse>, Refusal> {
-    if view.image.level() < Level::MIRRORS {
-        let what = format!("mirroring needs feature level {}: run `vltava upgrade finalize`", Level::MIRRORS);
-        return Err(Refusal::new(ErrorCode::UnsupportedVersion, what));
-    }
     let name = request.name.as_str();
     let mirror = view.image.mirrors().get(name).ok_or_else(|| {
         let what = format!("there is no mirror named {name:?}: see `vltava mirror list`");

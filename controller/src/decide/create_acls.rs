@@ -2,28 +2,23 @@
 
 use std::collections::BTreeSet;
 
-use vltava_metadata::access::{acl_from_proto, canonical_host};
+use vltava_metadata::access::acl_from_proto;
 use vltava_metadata::record;
-use vltava_model::Level;
 use vltava_model::access::Acl;
 use vltava_proto::v1::{self, AclResult, CreateAclsRequest, CreateAclsResponse};
 
-use super::access_rules::{check_level, check_names, invalid, malformed, too_many};
+use super::access_rules::{check_names, malformed, too_many};
 use super::{Decision, Refusal, View};
 
 /// How many ACLs a cluster may have: each node keeps all of them, sorted for authorisation.
 const ACLS_MAX: usize = vltava_metadata::AccessImage::ENTRIES_MAX;
 
 /// Adds ACLs; each succeeds or fails by itself. An existing one is no error.
-///
-/// # Errors
-/// UNSUPPORTED_VERSION while the cluster's feature level is too low.
 pub fn decide(view: &View, request: &CreateAclsRequest) -> Result<Decision<CreateAclsResponse>, Refusal> {
-    check_level(view)?;
     let known = view.image.access();
     let mut new = BTreeSet::new();
     let mut add = |acl: &v1::Acl| {
-        let acl = check(view, acl)?;
+        let acl = check(acl)?;
         if known.contains(&acl) || new.contains(&acl) {
             return Ok(());
         }
@@ -46,16 +41,7 @@ pub fn decide(view: &View, request: &CreateAclsRequest) -> Result<Decision<Creat
 
 /// Validates an ACL. One without any effect, such as Write on a group, is accepted: Kafka accepts it, so
 /// lists imported from Kafka contain some.
-fn check(view: &View, acl: &v1::Acl) -> Result<Acl, Refusal> {
+fn check(acl: &v1::Acl) -> Result<Acl, Refusal> {
     check_names([&*acl.name, &*acl.principal, &*acl.host])?;
-    let acl = acl_from_proto(acl).map_err(malformed)?;
-    if canonical_host(&acl.host).is_none() && view.image.level() < Level::ACL_HOST_NAMES {
-        let what = format!(
-            "{} is not an IP address: other hosts are accepted only after `vltava upgrade finalize`, and \
-             never match a client",
-            acl.host
-        );
-        return Err(invalid(what));
-    }
-    Ok(acl)
+    acl_from_proto(acl).map_err(malformed)
 }

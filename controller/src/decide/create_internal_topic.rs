@@ -4,7 +4,7 @@
 //! The schema registry's topic is created in the same way, but is an ordinary topic, so that mirrors copy it.
 
 use vltava_metadata::TopicImage;
-use vltava_model::{BrokerEpoch, ErrorCode, Level, NodeId, schema_registry, topic_name};
+use vltava_model::{BrokerEpoch, ErrorCode, NodeId, schema_registry, topic_name};
 use vltava_proto::v1::{CreateInternalTopicRequest, CreateInternalTopicResponse, MetadataRecord, NewTopic};
 
 use super::create_topics::placement;
@@ -15,7 +15,7 @@ use super::{Decision, Refusal, View, create_topics};
 /// Creates the topic, or adds missing replicas: brokers ask without checking first.
 ///
 /// # Errors
-/// STALE_BROKER_EPOCH; UNSUPPORTED_VERSION while the cluster's feature level is too low; TOPIC_ALREADY_EXISTS
+/// STALE_BROKER_EPOCH;  TOPIC_ALREADY_EXISTS
 /// where a client made a topic of that name under an earlier release; INVALID_REQUEST for another name; as
 /// for other topics from the placement.
 pub fn decide(
@@ -24,15 +24,7 @@ pub fn decide(
 ) -> Result<Decision<CreateInternalTopicResponse>, Refusal> {
     view.check_epoch(NodeId::new(request.broker_id), BrokerEpoch::new(request.broker_epoch))?;
     let name = &request.name;
-    let level = view.image.level();
-    let needs = Level::INTERNAL_TOPICS;
-    if level < needs {
-        let what = format!(
-            "{name} needs feature level {needs}, the cluster is at {level}: run `vltava upgrade finalize` when all nodes \
-             are upgraded"
-        );
-        return Err(Refusal::new(ErrorCode::UnsupportedVersion, what));
-    }
+
     if !topic_name::RESERVED.contains(&name.as_str()) && name != schema_registry::TOPIC {
         let what = format!("{name} is not the name of an internal topic");
         return Err(Refusal::new(ErrorCode::InvalidRequest, what));

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use vltava_metadata::{ConfigTarget, Deletion, TopicImage, record};
-use vltava_model::{ErrorCode, Level, TopicId};
+use vltava_model::{ErrorCode, TopicId};
 use vltava_proto::v1::{DeleteTopicsRequest, DeleteTopicsResponse, MetadataRecord, TopicResult};
 
 use super::mirror_rules::MirrorExclusions;
@@ -105,7 +105,7 @@ pub(super) fn delete(
     records: &mut Vec<MetadataRecord>,
 ) -> BTreeSet<TopicId> {
     let retention_ms = view.cluster_config().deleted_topic_retention_ms;
-    let may_keep = view.image.level() >= Level::UNDELETE && retention_ms > 0 && !request.purge;
+    let may_keep = retention_ms > 0 && !request.purge;
     let mut kept = topics.to_vec();
     // One that exceeds the limit by itself would only displace all others.
     kept.retain(|topic| may_keep && topic.partition_count() as usize <= KEPT_PARTITIONS_MAX);

@@ -2,8 +2,7 @@
 
 use vltava_healing::{RepairAction, RepairStep};
 use vltava_metadata::{ConfigTarget, Image, PartitionImage, record};
-use vltava_model::Level;
-use vltava_proto::v1::{BrokerAbsence, EndedRepair, HealingRecord, RepairKind};
+use vltava_proto::v1::{BrokerAbsence, EndedRepair, HealingRecord};
 
 use super::assign_directories::with_directory;
 use super::reassign_partitions::with_replicas;
@@ -34,10 +33,6 @@ pub fn store_absences(view: &View, basis: &Image, absences: Vec<BrokerAbsence>) 
 
 /// Adds a repair to the recent ones.
 pub fn store_ended(view: &View, ended: EndedRepair) -> Decision<()> {
-    let is_new_kind = ended.kind() == RepairKind::LostReplicas;
-    if view.image.level() < if is_new_kind { Level::LOST_REPLICA_REPAIRS } else { Level::SELF_HEALING } {
-        return Decision::unchanged(());
-    }
     let mut healing = view.image.healing().clone();
     healing.recent.insert(0, EndedRepair { time_ms: view.wall_ms, ..ended });
     healing.recent.truncate(RECENT_MAX);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vltava_metadata::{Mirror, MirroredTopic, TopicImage, record};
-use vltava_model::{ErrorCode, Level, MirrorState};
+use vltava_model::{ErrorCode, MirrorState};
 use vltava_proto::v1::MetadataRecord;
 
 use super::{Refusal, View, offset_after};
@@ -50,9 +50,7 @@ impl MirrorExclusions {
             return Err(Refusal::new(ErrorCode::PolicyViolation, what));
         }
         mirror.deleted_topics.insert(topic.name.to_string());
-        if view.image.level() >= Level::MIRROR_TOPIC_SETTINGS
-            && let Some(id) = view.image.mirrors().topic(topic.id).and_then(|copy| copy.source_topic_id)
-        {
+        if let Some(id) = view.image.mirrors().topic(topic.id).and_then(|copy| copy.source_topic_id) {
             mirror.deleted_copies.insert(topic.name.to_string(), id);
         }
         Ok(())

@@ -78,6 +78,7 @@ pub mod undelete_topic;
 pub mod unfence_broker;
 pub mod unreachable_leaders;
 pub mod unregister_broker;
+pub mod upgrade_data;
 
 pub use bootstrap::FirstUser;
 pub use entries::{MAX_ENTRY_BYTES, entries};

@@ -6,9 +6,7 @@
 use std::collections::BTreeSet;
 
 use vltava_metadata::{PartitionImage, record};
-use vltava_model::{
-    BrokerEpoch, DirectoryId, ErrorCode, Level, NodeId, PartitionIndex, TopicId, TopicPartition,
-};
+use vltava_model::{BrokerEpoch, DirectoryId, ErrorCode, NodeId, PartitionIndex, TopicId, TopicPartition};
 use vltava_proto::v1::{
     MetadataRecord, MoveDirectoriesRequest, MoveDirectoriesResponse, MovedReplica, ReplicaReportResult,
 };
@@ -25,17 +23,13 @@ struct DirectorySwap {
 /// Changes the directories of replicas, and keeps leaders, ISRs and ELRs. Each succeeds or fails by itself.
 ///
 /// # Errors
-/// STALE_BROKER_EPOCH; UNSUPPORTED_VERSION below level 5; INVALID_REQUEST for a malformed id or a repeated partition.
+/// STALE_BROKER_EPOCH;  INVALID_REQUEST for a malformed id or a repeated partition.
 pub fn decide(
     view: &View,
     request: &MoveDirectoriesRequest,
 ) -> Result<Decision<MoveDirectoriesResponse>, Refusal> {
     let node = NodeId::new(request.broker_id);
     view.check_epoch(node, BrokerEpoch::new(request.broker_epoch))?;
-    if view.image.level() < Level::DIRECTORY_MOVES {
-        let what = "moves between log directories need feature level 5: run `vltava upgrade finalize`";
-        return Err(Refusal::new(ErrorCode::UnsupportedVersion, what));
-    }
     let mut seen = BTreeSet::new();
     let mut records = Vec::new();
     let mut results = Vec::new();

@@ -3,7 +3,7 @@
 //! Following the older metadata would make it delete or truncate replicas, so only an operator can decide that.
 
 use vltava_metadata::{PartitionImage, record};
-use vltava_model::{ErrorCode, LeaderEpoch, Level, NodeId};
+use vltava_model::{ErrorCode, LeaderEpoch, NodeId};
 use vltava_proto::v1::{MetadataRecord, RegisterBroker};
 
 use super::isr_removal::hosted_partitions;
@@ -32,9 +32,6 @@ pub(super) fn raise_leader_epochs(
     node: NodeId,
     earlier: &[MetadataRecord],
 ) -> Vec<MetadataRecord> {
-    if view.image.level() < Level::EPOCH_JUMPS {
-        return Vec::new();
-    }
     let image = view.image.replayed(view.image.offset(), earlier).expect("a decision's records are valid");
     let raised = hosted_partitions(View { image: &image, ..*view }, node).map(|hosted| {
         let after = PartitionImage {

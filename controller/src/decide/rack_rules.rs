@@ -4,18 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_metadata::{ConfigTarget, PartitionImage, TopicImage};
 use vltava_model::configs::table::MIN_INSYNC_RACKS;
-use vltava_model::{ErrorCode, Level, NodeId};
+use vltava_model::{ErrorCode, NodeId};
 
 use super::topic_rules::TopicRules;
 use super::{Refusal, View};
 use crate::elections::ElectionRules;
 
 /// The racks that a manual assignment could use. One that leaves any of them out on purpose is pinned, so that
-/// self-healing does not spread it. Empty if pins cannot be recorded yet.
+/// self-healing does not spread it.
 pub(super) fn available_racks<'a>(view: &View<'a>) -> BTreeSet<&'a str> {
-    if view.image.level() < Level::SELF_HEALING {
-        return BTreeSet::new();
-    }
     let open =
         view.image.active_brokers().filter(|it| it.rack.is_some() && !view.image.is_cordoned(it.node_id));
     open.filter_map(|broker| broker.rack.as_deref()).collect()

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use vltava_metadata::{BrokerState, PartitionImage, TopicImage, record};
-use vltava_model::{ErrorCode, Level, NodeId, PartitionIndex, TopicId, TopicPartition};
+use vltava_model::{ErrorCode, NodeId, PartitionIndex, TopicId, TopicPartition};
 use vltava_proto::v1::{
     MetadataRecord, NamedPartition, PartitionReassignment, ReassignPartitionsRequest,
     ReassignPartitionsResponse, ReassignmentResult, ReplicaAssignment,
@@ -27,21 +27,12 @@ const NAMES_SHOWN: usize = 3;
 /// Reassigns partitions; each succeeds or fails by itself.
 ///
 /// # Errors
-/// UNSUPPORTED_VERSION while the cluster's feature level is too low; POLICY_VIOLATION beyond the limit of one
+///  POLICY_VIOLATION beyond the limit of one
 /// request; REASSIGNMENT_IN_PROGRESS when `alone` is set and other manual reassignments are in progress.
 pub fn decide(
     view: &View,
     request: &ReassignPartitionsRequest,
 ) -> Result<Decision<ReassignPartitionsResponse>, Refusal> {
-    let level = view.image.level();
-    let needs = Level::REASSIGNMENT;
-    if level < needs {
-        let what = format!(
-            "partitions can be reassigned from feature level {needs} on, the cluster is at {level}: run `vltava upgrade finalize` when \
-             all nodes are upgraded"
-        );
-        return Err(Refusal::new(ErrorCode::UnsupportedVersion, what));
-    }
     let limit = view.settings.max_partitions_per_request;
     if request.partitions.len() > limit as usize {
         let what = format!("a request can reassign at most {limit} partitions: send the rest in another one");

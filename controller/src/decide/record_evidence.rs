@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use rand::RngExt;
 use vltava_metadata::{Image, record};
-use vltava_model::{Level, MetadataOffset};
+use vltava_model::MetadataOffset;
 use vltava_proto::v1::{ActivationRecord, HealingRecord, MetadataRecord, VoterProgress};
 use vltava_raft_store::VoterId;
 
@@ -14,9 +14,9 @@ use crate::liveness::Liveness;
 use crate::raft::reverts::stored_index;
 
 /// The record with which a controller must begin when it becomes active.
-pub(crate) fn activation(view: &View) -> Option<MetadataRecord> {
+pub(crate) fn activation(view: &View) -> MetadataRecord {
     let record = ActivationRecord { id: view.random().random(), metadata_offset: view.image.offset().get() };
-    (view.image.level() >= Level::REVERT_DETECTION).then(|| record::activation(record))
+    record::activation(record)
 }
 
 /// The record of the voters' progress, if it has changed. `acknowledged` has every voter.
@@ -29,8 +29,7 @@ pub(crate) fn voter_progress(
         *index > stored_index(image, *voter).map(|known| known + 1)
     };
     // Only another voter can use the record.
-    if image.level() < Level::REVERT_DETECTION || acknowledged.len() < 2 || !acknowledged.iter().any(is_news)
-    {
+    if acknowledged.len() < 2 || !acknowledged.iter().any(is_news) {
         return None;
     }
     let progress = acknowledged.iter().filter_map(|(voter, index)| {

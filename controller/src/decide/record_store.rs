@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use vltava_metadata::{LeaderRecovery, PartitionImage, RecordedStore, RecordedTier, TopicImage, record};
 use vltava_model::tier::TierAdoption;
-use vltava_model::{ErrorCode, Level, NodeId, StoreId};
+use vltava_model::{ErrorCode, NodeId, StoreId};
 use vltava_proto::v1::{MetadataRecord, RecordStoreRequest, RecordStoreResponse};
 
 use super::record_manifest::read_tier;
@@ -12,18 +12,12 @@ use super::topic_rules::TopicRules;
 use super::{Decision, Refusal, View, offset_after};
 use crate::elections::{ElectionRules, UncleanElection};
 
-/// Below [`Level::EPOCH_JUMPS`], a leader epoch rises by one per record. This allows 10,000 partitions that are each 50 elections behind the store.
-const RECORDS_MAX: usize = 500_000;
-
 /// Applies the whole request or nothing.
 ///
 /// # Errors
 /// INVALID_UPDATE_VERSION if the metadata changed after the broker's comparison; ELIGIBLE_LEADERS_NOT_AVAILABLE if no
 /// broker can lead a partition that is to resume.
 pub fn decide(view: &View, request: &RecordStoreRequest) -> Result<Decision<RecordStoreResponse>, Refusal> {
-    if view.image.level() < Level::STORE_IDENTITY {
-        return Err(invalid("a remote store can be recorded only after `vltava upgrade finalize`"));
-    }
     let store = RecordedStore::from_record(&request.store.clone().unwrap_or_default()).map_err(invalid)?;
     let tiers = view.image.tiers();
     if tiers.store_id() != StoreId::from_slice(&request.previous_store_id) {
@@ -50,7 +44,7 @@ pub fn decide(view: &View, request: &RecordStoreRequest) -> Result<Decision<Reco
             TierAdoption::ResumeAtEnd { .. } => with_sole_leader(view, topic, tier, partition)?,
             TierAdoption::Continue | TierAdoption::Supersede { .. } => PartitionImage::clone(partition),
         };
-        raise_epoch(view.image.level(), tier, partition, after, &mut records)?;
+        records.push(raise_epoch(tier, partition, after)?);
     }
     if tiers.store() != Some(&store) {
         records.push(record::remote_store(&store));
@@ -88,32 +82,22 @@ fn with_sole_leader(
 
 /// The new epoch fences the leader's requests from before the adoption, and exceeds every epoch in the manifest.
 fn raise_epoch(
-    level: Level,
     tier: RecordedTier,
     before: &PartitionImage,
     mut after: PartitionImage,
-    records: &mut Vec<MetadataRecord>,
-) -> Result<(), Refusal> {
+) -> Result<MetadataRecord, Refusal> {
     let stored = tier.progress.manifest.leader_epoch;
-    let can_jump = level >= Level::EPOCH_JUMPS && stored.get() < i32::MAX.cast_unsigned();
-    after.leader_epoch = if can_jump { before.leader_epoch.max(stored) } else { before.leader_epoch };
-    let behind = stored.get().saturating_sub(after.leader_epoch.get());
-    if records.len().saturating_add(behind as usize) > RECORDS_MAX {
-        return Err(invalid(format!(
-            "the store is more than {RECORDS_MAX} leader elections ahead of this cluster: restore it into a new cluster \
-             with `vltava backup restore`"
-        )));
+    if stored.get() >= i32::MAX.cast_unsigned() {
+        return Err(invalid(
+            "the store has the highest possible leader epoch: restore it into a new cluster with `vltava backup restore`",
+        ));
     }
-    after.partition_epoch = before.partition_epoch;
-    for _ in 0..=behind {
-        after.leader_epoch = after.leader_epoch.next();
-        if after.leader_recovery == LeaderRecovery::Recovering && level >= Level::REVERT_DETECTION {
-            after.unclean_epoch = Some(after.leader_epoch);
-        }
-        after.partition_epoch = after.partition_epoch.next();
-        records.push(record::partition(tier.partition, &after));
+    after.leader_epoch = before.leader_epoch.max(stored).next();
+    if after.leader_recovery == LeaderRecovery::Recovering {
+        after.unclean_epoch = Some(after.leader_epoch);
     }
-    Ok(())
+    after.partition_epoch = before.partition_epoch.next();
+    Ok(record::partition(tier.partition, &after))
 }
 
 fn invalid(what: impl ToString) -> Refusal {

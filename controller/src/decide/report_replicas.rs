@@ -6,9 +6,7 @@
 //! change nothing.
 
 use vltava_metadata::{PartitionImage, record};
-use vltava_model::{
-    BrokerEpoch, ErrorCode, LeaderEpoch, Level, NodeId, PartitionIndex, TopicId, TopicPartition,
-};
+use vltava_model::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, PartitionIndex, TopicId, TopicPartition};
 use vltava_proto::v1::{
     MetadataRecord, ReplicaCondition, ReplicaReport, ReplicaReportResult, ReportReplicasRequest,
     ReportReplicasResponse,
@@ -74,9 +72,7 @@ fn apply_report(
     let rules = TopicRules::of(view, topic).elections();
     // A leader that lacks committed records has a reverted disk. Once other replicas have followed it, either history
     // may have acknowledged records, and an operator must choose.
-    let is_refuted = report.condition() == ReplicaCondition::AheadOfLeader
-        && image.isr.len() == 1
-        && view.image.level() >= Level::REVERT_DETECTION;
+    let is_refuted = report.condition() == ReplicaCondition::AheadOfLeader && image.isr.len() == 1;
     let deposed = image.leader.filter(|leader| is_refuted && *leader != node);
     let may_lead = |other: NodeId| Some(other) != deposed && view.may_lead(other, image);
     let change = view.change(image, rules, &may_lead);

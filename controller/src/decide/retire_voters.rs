@@ -3,7 +3,7 @@
 //! A record precedes its change of the membership, so it may name a directory that still votes.
 
 use vltava_metadata::record;
-use vltava_model::{DirectoryId, Level};
+use vltava_model::DirectoryId;
 use vltava_proto::v1::{HealingRecord, RetiredVoter};
 use vltava_raft_store::VoterId;
 
@@ -36,7 +36,7 @@ pub(crate) fn decide(view: &View, voter: VoterId, retirement: Option<VoterRetire
     let stored = view.image.healing();
     let mut retired_voters = stored.retired_voters.clone();
     update(&mut retired_voters, voter, retirement);
-    if view.image.level() < Level::SELF_HEALING || retired_voters == stored.retired_voters {
+    if retired_voters == stored.retired_voters {
         return Decision::unchanged(());
     }
     Decision {

@@ -6,11 +6,10 @@
 //! epoch comes from the clock, which advances faster than elections do.
 
 use vltava_metadata::{PartitionImage, TopicImage, record};
-use vltava_model::{LeaderEpoch, Level};
+use vltava_model::LeaderEpoch;
 use vltava_proto::v1::MetadataRecord;
 
 use super::View;
-use super::undelete_topic::new_leader_epochs;
 
 /// The start of 2025.
 const ORIGIN_MS: i64 = 1_735_689_600_000;
@@ -18,9 +17,6 @@ const ORIGIN_MS: i64 = 1_735_689_600_000;
 const EPOCH_MAX: i64 = 2_000_000_000;
 
 pub(super) fn leader_epochs(view: &View, topic: &TopicImage) -> Vec<MetadataRecord> {
-    if view.image.level() < Level::EPOCH_JUMPS {
-        return new_leader_epochs(topic, LeaderEpoch::ZERO);
-    }
     let epoch = epoch_at(view.wall_ms);
     let raised = topic.partitions().map(|(index, before)| {
         let after = PartitionImage {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use vltava_metadata::{Deletion, FormerName, PartitionImage, TopicImage, record};
-use vltava_model::{ErrorCode, LeaderEpoch, Level, TopicId};
+use vltava_model::{ErrorCode, LeaderEpoch, TopicId};
 use vltava_proto::v1::{MetadataRecord, UndeleteTopicRequest, UndeleteTopicResponse};
 
 use super::create_topics::check_name;
@@ -99,9 +99,7 @@ pub(super) fn find<'a>(
     if !found.is_empty() {
         return Ok(found);
     }
-    let why = if view.image.level() < Level::UNDELETE {
-        "deleted topics are not retained until the upgrade is finalized: run `vltava upgrade finalize`"
-    } else if view.cluster_config().deleted_topic_retention_ms == 0 {
+    let why = if view.cluster_config().deleted_topic_retention_ms == 0 {
         "deleted.topic.retention.ms is 0"
     } else {
         "see `vltava topics list --deleted`"

@@ -132,7 +132,6 @@ impl View<'_> {
     ) -> PartitionChange<'c> {
         let drained = before.replicas.iter().copied().filter(|node| self.is_drained(*node)).collect();
         PartitionChange::of(before, rules, may_lead)
-            .at_level(self.image.level())
             .with_drained(drained)
             .with_unreachable(
                 before.replicas.iter().copied().filter(|node| self.is_unreachable(*node, before)).collect(),

@@ -183,7 +183,7 @@ pub(crate) async fn bootstrap_parameters(
     choose_parameters(local, &responses)
 }
 
-/// A voter that does not respond may be of any release.
+/// A voter that does not respond may be of any release. One that cannot read the lowest level stops when it gets it.
 fn choose_parameters(
     local: &LocalNode,
     responses: &[Result<IdentifyResponse, Status>],
@@ -196,9 +196,9 @@ fn choose_parameters(
         .unwrap_or_else(|| ClusterId::new(rand::rng().random()));
     let highest = responses.iter().map(|response| match response {
         Ok(response) => levels(response.levels).highest(),
-        Err(_) => Level::FIRST,
+        Err(_) => Level::LOWEST,
     });
-    let level = highest.fold(local.levels.highest(), Level::min);
+    let level = highest.fold(local.levels.highest(), Level::min).max(Level::LOWEST);
     if level < Level::HIGHEST {
         tracing::warn!(
             "the cluster begins at feature level {level}, since not every voter is known to read {}: run `vltava upgrade \
@@ -326,8 +326,8 @@ mod tests {
             choose_parameters(&local(1, None), &responses).level
         };
         assert_eq!(level([Ok(new(2)), Ok(new(3))]), Level::HIGHEST);
-        assert_eq!(level([Ok(new(2)), Ok(response(3))]), Level::FIRST, "one is of release 0.1.0");
-        assert_eq!(level([Ok(new(2)), Err(Status::unavailable("off"))]), Level::FIRST);
+        assert_eq!(level([Ok(new(2)), Ok(response(3))]), Level::LOWEST, "one reports no levels");
+        assert_eq!(level([Ok(new(2)), Err(Status::unavailable("off"))]), Level::LOWEST);
         assert_eq!(choose_parameters(&local(1, None), &[]).level, Level::HIGHEST, "a cluster of one");
         assert_eq!(choose_parameters(&local(1, Some(4)), &[Ok(new(2))]).cluster, ClusterId::new(4));
     }

@@ -46,7 +46,7 @@ impl LocalNode {
         self.cluster().map(|id| id.to_wire()).unwrap_or_default()
     }
 
-    /// Whether a message names another process than this one. Releases up to 0.5.0 name none.
+    /// Whether a message names another process than this one.
     pub(crate) fn is_other_process(&self, incarnation_id: &[u8]) -> bool {
         IncarnationId::from_slice(incarnation_id).is_some_and(|id| id != self.incarnation)
     }

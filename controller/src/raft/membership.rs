@@ -262,27 +262,8 @@ impl Members {
         self.queue.decide(move |view| Ok(retire_voters::decide(view, voter, retirement))).await.map(drop)
     }
 
-    /// All controllers of the quorum, each with the feature levels that it reports.
     pub(crate) async fn levels(&self) -> Vec<ControllerLevels> {
-        let metrics = self.metrics();
-        let membership = metrics.membership_config.membership();
-        let is_voter = |member: VoterId| membership.voter_ids().any(|voter| voter == member);
-        let others: Vec<_> = membership.nodes().filter(|(member, _)| **member != self.local.voter).collect();
-        let addresses =
-            others.iter().map(|(member, node)| self.peers.addresses().of(**member, &node.address));
-        let responses = self.peers.identify_all(addresses.collect(), REQUEST_TIMEOUT).await;
-        let controller = |member: VoterId, levels| ControllerLevels {
-            node: NodeId::new(member.node),
-            is_voter: is_voter(member),
-            levels,
-        };
-        let remote = others.iter().zip(responses).map(|((member, _), response)| {
-            let is_member = |response: &IdentifyResponse| {
-                response.node_id == member.node && response.directory_id == member.directory.to_be_bytes()[..]
-            };
-            controller(**member, response.ok().filter(is_member).map(|response| levels(response.levels)))
-        });
-        std::iter::once(controller(self.local.voter, Some(self.local.levels))).chain(remote).collect()
+        controller_levels(&self.raft, &self.local, &self.peers).await
     }
 
     /// Waits until an observer has caught up; fails if it stalls.
@@ -499,6 +480,32 @@ impl Members {
             describer_condition: None,
         }
     }
+}
+
+/// All controllers of the quorum, each with the feature levels that it reports.
+pub(crate) async fn controller_levels(
+    raft: &Raft,
+    local: &LocalNode,
+    peers: &Peers,
+) -> Vec<ControllerLevels> {
+    let metrics = raft.metrics().borrow().clone();
+    let membership = metrics.membership_config.membership();
+    let is_voter = |member: VoterId| membership.voter_ids().any(|voter| voter == member);
+    let others: Vec<_> = membership.nodes().filter(|(member, _)| **member != local.voter).collect();
+    let addresses = others.iter().map(|(member, node)| peers.addresses().of(**member, &node.address));
+    let responses = peers.identify_all(addresses.collect(), REQUEST_TIMEOUT).await;
+    let controller = |member: VoterId, levels| ControllerLevels {
+        node: NodeId::new(member.node),
+        is_voter: is_voter(member),
+        levels,
+    };
+    let remote = others.iter().zip(responses).map(|((member, _), response)| {
+        let is_member = |response: &IdentifyResponse| {
+            response.node_id == member.node && response.directory_id == member.directory.to_be_bytes()[..]
+        };
+        controller(**member, response.ok().filter(is_member).map(|response| levels(response.levels)))
+    });
+    std::iter::once(controller(local.voter, Some(local.levels))).chain(remote).collect()
 }
 
 pub(super) fn has_caught_up(metrics: &Metrics, member: VoterId) -> bool {

@@ -98,6 +98,8 @@ async fn writer() -> Writer {
         leader_state: watch::channel(leader_state).1,
         active_term: watch::channel(None).0,
         first_user: None,
+        data_upgrade: DataUpgrade::default(),
+        fatal: Arc::new(|why| panic!("{why}")),
         settings: decide::Settings::default(),
         closed_session_grace: Duration::ZERO,
         peers: Peers::new(local.clone(), Arc::new(Addresses::default()), Dialer::default()),

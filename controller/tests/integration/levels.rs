@@ -53,7 +53,8 @@ async fn create_internal_topic(cluster: &Cluster, broker: &FakeBroker) -> Result
 #[tokio::test(flavor = "multi_thread")]
 async fn the_level_is_raised_when_the_last_controller_is_new_and_stays_through_restarts_and_snapshots() {
     let new = ControllerSettings { records_between_snapshots: 20, entries_kept: 5, ..settings() };
-    let old = ControllerSettings { levels: LevelRange::OF_FIRST_RELEASE, ..new.clone() };
+    let previous = LevelRange::new(Level::FIRST, Level::LOWEST).unwrap();
+    let old = ControllerSettings { levels: previous, ..new.clone() };
     let mut cluster = Cluster::prepare(3, new.clone());
     cluster.run(1).await.unwrap();
     cluster.run(2).await.unwrap();
@@ -63,19 +64,17 @@ async fn the_level_is_raised_when_the_last_controller_is_new_and_stays_through_r
     let broker = FakeBroker::start(10, 1, cluster.addresses());
     broker.active().await;
     cluster.wait_until_settled().await;
-    assert_eq!(levels_of(&cluster), [Level::FIRST; 3], "one initial voter reads no higher level");
-    let refused = create_internal_topic(&cluster, &broker).await.unwrap_err();
-    assert!(refused.message.contains("vltava upgrade finalize"), "{refused:?}");
+    assert_eq!(levels_of(&cluster), [Level::LOWEST; 3], "one initial voter reads no higher level");
 
     // Whichever controller is active, node 3 included, reports that node 3 is too old.
     let refused = finalize(&cluster, false).await.unwrap_err();
-    let why = format!("controller 3: it reads feature levels up to 1, not {}", Level::HIGHEST);
+    let why = format!("controller 3: it reads feature levels up to 6, not {}", Level::HIGHEST);
     assert!(refused.contains(&why), "{refused}");
     cluster.kill(3).await;
     let refused = finalize(&cluster, false).await.unwrap_err();
     assert!(refused.contains("controller 3: it does not answer"), "{refused}");
     let found = finalize(&cluster, true).await.unwrap();
-    assert_eq!((found.level, found.highest_level), (1, Level::HIGHEST.get()));
+    assert_eq!((found.level, found.highest_level), (6, Level::HIGHEST.get()));
     assert_eq!(found.nodes.iter().filter(|node| !node.problem.is_empty()).count(), 1, "{found:?}");
 
     cluster.run(3).await.unwrap();
@@ -107,7 +106,7 @@ async fn the_level_is_raised_when_the_last_controller_is_new_and_stays_through_r
 
     // A voter that is added later must be able to read the cluster's level.
     cluster.add_node(4);
-    cluster.settings.levels = LevelRange::OF_FIRST_RELEASE;
+    cluster.settings.levels = previous;
     cluster.run(4).await.unwrap();
     let address = cluster.node(4).address.to_string();
     let refused = cluster.admin().await.add_voter(AddVoterRequest { node_id: 4, address }).await.unwrap_err();

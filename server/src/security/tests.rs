@@ -179,8 +179,7 @@ async fn metrics_are_for_those_who_may_describe_the_cluster() {
         operation: Operation::Describe,
         permission: Permission::Allow,
     };
-    let records =
-        [record::cluster(ClusterId::new(1)), record::level(Level::ACCESS_CONTROL), record::acl(&allow)];
+    let records = [record::cluster(ClusterId::new(1)), record::level(Level::HIGHEST), record::acl(&allow)];
     let records: Vec<_> = records.into_iter().chain(user("admin")).chain(user("bob")).collect();
     let empty = Image::empty();
     access.apply_metadata(empty.replayed(empty.offset(), &records).unwrap().access());

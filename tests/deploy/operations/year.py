@@ -1,4 +1,4 @@
-"""An operator's year under load, on a cluster that release 0.5.0 has installed. Each command is interrupted once."""
+"""An operator's year under load, on a cluster that release 0.6.0 has installed. Each command is interrupted once."""
 
 import shutil
 import ssl
@@ -35,8 +35,8 @@ from deployment import (
 from programs import ROOT, equal, soon
 from traffic import create_user, traffic
 
-OLD_BINARY = run(ROOT / "tests/releases/binary", "0.5.0")
-OLD_COMMIT = dict(map(str.split, (ROOT / "tests/releases/versions").read_text().splitlines()))["0.5.0"]
+OLD_BINARY = run(ROOT / "tests/releases/binary", "0.6.0")
+OLD_COMMIT = dict(map(str.split, (ROOT / "tests/releases/versions").read_text().splitlines()))["0.6.0"]
 
 
 def served_certificate(host: int) -> str:

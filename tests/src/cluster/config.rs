@@ -35,7 +35,7 @@ impl Cluster {
             listeners,
         };
         let mut text = config.to_string();
-        // Release 0.1.0 does not know this property, and the name `KAFKA` does not need it.
+        // The name `KAFKA` needs no entry.
         let is_mapped = node.lines.contains("listener.security.protocol.map");
         let named = self.options.kafka.iter().filter(|name| **name != "KAFKA" && !is_mapped);
         let protocols: Vec<_> = named.map(|name| format!("\"{name}:PLAINTEXT\"")).collect();

@@ -36,6 +36,11 @@ impl Cluster {
 
     /// Starts a stopped node, and does not wait until it is ready.
     pub fn spawn(&mut self, id: u32) {
+        self.spawn_with(id, &[]);
+    }
+
+    /// Like [`Self::spawn`], with more flags for `vltava server`.
+    pub fn spawn_with(&mut self, id: u32, flags: &[&str]) {
         let binary = self.node(id).binary.as_deref().unwrap_or_else(|| cli::binary());
         let limits = [("-n", self.options.open_files), ("-v", self.options.address_space)];
         let ulimits: String = limits
@@ -54,9 +59,12 @@ impl Cluster {
         if self.options.clocks == Clocks::Shifted {
             self.processes.preload_clock(id, &mut command, cli::clock_library());
         }
-        let result = self.processes.spawn(id, command, |command| match &self.wires {
-            Some(wires) => Ok(wires.start(id, || command.spawn().expect("the binary runs"))),
-            None => command.spawn(),
+        let result = self.processes.spawn(id, command, |command| {
+            command.args(flags);
+            match &self.wires {
+                Some(wires) => Ok(wires.start(id, || command.spawn().expect("the binary runs"))),
+                None => command.spawn(),
+            }
         });
         self.or_panic(result);
     }

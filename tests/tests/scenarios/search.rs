@@ -12,13 +12,11 @@ use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use vltava_client::{Client, Record, TransactionalOptions, TransactionalProducer};
 use vltava_tests::fixtures::scheduled_delivery::{eventually, now_ms, single};
-use vltava_tests::fixtures::search::{
-    CLOCK_MS, ORDERS, assert_json_is_matched_by_meaning, count_in, find, lines, produce, searched,
-};
+use vltava_tests::fixtures::search::{CLOCK_MS, ORDERS, count_in, find, lines, produce, searched};
 use vltava_tests::fixtures::support::{create, number, progress, rng, three, wait_in_sync};
 use vltava_tests::fixtures::tiered_storage::{TIERED, TOPIC as TIERED_TOPIC, any_store, wait_remote};
 use vltava_tests::load::{Load, LoadOptions};
-use vltava_tests::{Cluster, ClusterOptions, Role, cli};
+use vltava_tests::{Cluster, cli};
 
 use crate::record_formats::wait_decoded;
 
@@ -406,19 +404,6 @@ fn the_manual_runs_as_printed() {
     assert!(cluster.cli_with(&["query"], b"select 1;\npragma temp_store;").err.contains("only `select`"));
     cluster.cli_with(&["produce", "customers"], b"a\x1b[2J\xff\n").ok();
     assert!(cluster.cli(&["find", "customers", "--contains", "2J"]).ok().ends_with(" a\\u{1b}[2J\\xff\n"));
-}
-
-/// `.ci/released` runs it.
-#[test]
-#[ignore = "needs the binary of release 0.3.0 as VLTAVA_EARLIER_BIN"]
-fn searches_are_complete_on_older_brokers() {
-    let earlier = std::env::var_os("VLTAVA_EARLIER_BIN").expect("VLTAVA_EARLIER_BIN is set");
-    let mut cluster =
-        Cluster::prepare(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
-    cluster.run_with(1, Some(std::path::Path::new(&earlier)));
-    cluster.spawn(1);
-    cluster.wait_ready();
-    assert_json_is_matched_by_meaning(&cluster);
 }
 
 /// Answers with one Avro schema, whose id is 1.

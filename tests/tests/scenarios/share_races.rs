@@ -2,7 +2,6 @@
 //! the memory that they take.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -11,16 +10,10 @@ use vltava_kafka::client::{Call, decode_response, frame_request};
 use vltava_kafka::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
-use vltava_kafka::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequest;
-use vltava_kafka::messages::describe_share_group_offsets_request::{
-    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
-};
 use vltava_kafka::messages::produce_response::ProduceResponse;
 use vltava_kafka::messages::share_acknowledge_request::ShareAcknowledgeRequest;
 use vltava_kafka::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, ShareFetchRequest};
 use vltava_kafka::messages::share_fetch_response::ShareFetchResponse;
-use vltava_kafka::messages::share_group_describe_request::ShareGroupDescribeRequest;
-use vltava_kafka::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use vltava_model::ErrorCode;
 use vltava_model::batch::{BatchBuilder, Compression};
 use vltava_tests::fixtures::requests;
@@ -566,77 +559,6 @@ fn retention_waits_for_the_first_unfinished_record_of_a_share_group() {
     assert_eq!(start_after_retention(), 20);
     assert_eq!(offsets(&work(&cluster, &mut member, 25, |_| false)), [25]);
     wait_start(JOBS, 50);
-    cluster.assert_healthy();
-}
-
-/// `.ci/released` runs it.
-#[test]
-#[ignore = "needs the binary of release 0.2.0 as VLTAVA_EARLIER_BIN"]
-fn share_groups_are_refused_until_the_upgrade_is_finalized() {
-    let earlier = PathBuf::from(std::env::var_os("VLTAVA_EARLIER_BIN").expect("VLTAVA_EARLIER_BIN is set"));
-    let mut cluster =
-        Cluster::prepare(ClusterOptions { nodes: vec![Role::Both], ..ClusterOptions::default() });
-    cluster.run_with(1, Some(&earlier));
-    cluster.spawn(1);
-    cluster.wait_ready();
-    create(&cluster, JOBS, 1, 1, &[]);
-    produce(&cluster, JOBS, ["from before"]);
-    assert_eq!(cluster.terminate(1), Some(0));
-    cluster.run_with(1, None);
-    cluster.spawn(1);
-    cluster.wait_ready();
-
-    let backups = cluster.scratch().join("backups").display().to_string();
-    for command in [
-        &["backup", "create", "--to", &backups][..],
-        &["topics", "create", "t", "--config", "restore.in.progress=true"],
-    ] {
-        let refused = cluster.cli(command);
-        assert!(refused.code == Some(1) && refused.err.contains("upgrade finalize"), "{refused:?}");
-    }
-    let to = &mut connect(&cluster, 1);
-    let name = || WORKERS.to_owned();
-    let join = ShareGroupHeartbeatRequest {
-        group_id: name(),
-        member_id: "a".to_owned(),
-        subscribed_topic_names: Some(vec![JOBS.to_owned()]),
-        ..Default::default()
-    };
-    let (group_id, member_id) = (Some(name()), Some("a".to_owned()));
-    let fetch =
-        ShareFetchRequest { group_id: group_id.clone(), member_id: member_id.clone(), ..Default::default() };
-    let acknowledge =
-        ShareAcknowledgeRequest { group_id, member_id, share_session_epoch: 1, ..Default::default() };
-    let describe = ShareGroupDescribeRequest { group_ids: vec![name()], ..Default::default() };
-    let groups = vec![DescribeShareGroupOffsetsRequestGroup { group_id: name(), topics: None }];
-    let refused = call(to, 1, &join);
-    assert!(refused.error_message.as_ref().is_some_and(|it| it.contains("upgrade finalize")), "{refused:?}");
-    let codes = [
-        refused.error_code,
-        call(to, 2, &fetch).error_code,
-        call(to, 2, &acknowledge).error_code,
-        call(to, 1, &describe).groups[0].error_code,
-        call(to, 1, &DescribeShareGroupOffsetsRequest { groups }).groups[0].error_code,
-        call(to, 0, &reset_request(WORKERS)).error_code,
-        call(to, 0, &DeleteShareGroupOffsetsRequest { group_id: name(), topics: Vec::new() }).error_code,
-    ];
-    assert_eq!(codes.map(result), [Err(ErrorCode::UnsupportedVersion); 7]);
-    let schedule = ["configs", "alter", "--topic", JOBS, "--add-config", "deliver.to=orders"];
-    let of_the_same_level = [
-        &schedule[..],
-        &["topics", "create", "later", "--config", "deliver.to=orders"],
-        &["work", JOBS, "--group", WORKERS, "--", "true"],
-    ];
-    for command in of_the_same_level {
-        let refused = cluster.cli(command);
-        assert!(refused.code != Some(0) && refused.err.contains("upgrade finalize"), "{refused:?}");
-    }
-
-    cluster.cli(&["upgrade", "finalize"]).ok();
-    cluster.cli(&schedule).ok();
-    configure(&cluster, WORKERS, &[]);
-    let mut member = ShareMember::join(&cluster, WORKERS, "a", JOBS);
-    assert_eq!(member.fetch_one(&cluster), ("from before".to_owned(), 1));
     cluster.assert_healthy();
 }
 

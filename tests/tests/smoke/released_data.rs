@@ -67,12 +67,8 @@ fn backups_and_remote_stores_restore() {
 fn check_every_release(variant: &str) {
     for fixture in Fixture::of_every_release(variant) {
         let mut cluster = prepare(&fixture);
-        fs::rename(fixture.path("node"), cluster.data(1)).expect("the data can be moved");
         let has_store = fixture.path("store").exists();
-        if has_store {
-            fs::rename(fixture.path("store"), cluster.scratch().join("store"))
-                .expect("the store can be moved");
-        }
+        fixture.install(&cluster);
         cluster.spawn(1);
         cluster.wait_ready();
         check_reads(&cluster, &fixture, |_| true);
@@ -111,13 +107,9 @@ fn check_every_release(variant: &str) {
 }
 
 fn prepare(fixture: &Fixture) -> Cluster {
-    eprintln!("opening {}", fixture.name);
-    let extra = fixture.manifest()["config"].as_str().expect("the config is text").to_owned();
-    Cluster::prepare(ClusterOptions {
+    fixture.prepare(ClusterOptions {
         nodes: vec![Role::Both],
-        log_dirs: 2,
         has_registry: has_level_4(fixture),
-        extra,
         ..ClusterOptions::default()
     })
 }

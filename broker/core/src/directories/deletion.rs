@@ -9,7 +9,7 @@ use std::sync::Arc;
 use vltava_commitlog::directory::DeletedPartitions;
 use vltava_commitlog::durability::{EntryBody, Journal, JournalEntry, SubmitError};
 use vltava_metadata::Image;
-use vltava_model::{DirectoryId, LeaderEpoch, Level, NodeId, Offset, TopicId, TopicPartition};
+use vltava_model::{DirectoryId, LeaderEpoch, NodeId, Offset, TopicId, TopicPartition};
 use vltava_storage::is_full;
 use vltava_threads::{Notifier, lock, queue};
 
@@ -174,9 +174,9 @@ impl Directories {
         let removed: BTreeSet<TopicId> = image.removed_topics().iter().map(|(_, id)| id).collect();
         let mut unknown = strays.clone();
         unknown.retain(|partition| {
-            let is_unknown = image.level() >= Level::REMOVED_TOPICS && image.partition(*partition).is_none();
-            // Older metadata can also have an older feature level.
-            (is_unknown || self.accepts_older_metadata()) && !removed.contains(&partition.topic)
+            // Older metadata may not know yet that a replica was moved here.
+            (image.partition(*partition).is_none() || self.accepts_older_metadata())
+                && !removed.contains(&partition.topic)
         });
         tracing::info!(
             partitions = strays.len() - unknown.len(),

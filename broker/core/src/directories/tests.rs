@@ -664,7 +664,7 @@ async fn accepting_metadata_from_before_an_upgrade_sets_newer_replicas_aside() {
     storage.remove(&Path::new(DIR).join("metadata-position-checkpoint")).unwrap();
 
     let directories = Arc::new(open(&storage));
-    let records = [record::cluster(ClusterId::new(5)), record::level(Level::SELF_HEALING)];
+    let records = [record::cluster(ClusterId::new(5)), record::level(Level::LOWEST)];
     let image = Image::empty().replayed(MetadataOffset::ZERO, &records).unwrap();
     directories.remove_strays(&image, NodeId::new(1)).await;
     assert_eq!(directories.unknown().len(), 1);

@@ -1,11 +1,10 @@
 //! A call that a third broker passes on, because the link between its ends is broken.
 //!
-//! The sender puts a prefix before the call's path, as in `/vltava.v1.Detour/own/3/vltava.v1.Log/Fetch`. Unlike a
-//! header, that cannot be ignored: a broker of an earlier release refuses the call instead of running it itself.
+//! The sender puts a prefix before the call's path, as in `/vltava.v1.Detour/own/3/vltava.v1.Log/Fetch`.
 
 use rand::seq::IndexedRandom;
 use tonic::transport::Uri;
-use vltava_metadata::{BrokerImage, Image};
+use vltava_metadata::Image;
 use vltava_model::NodeId;
 
 use crate::links::Links;
@@ -64,18 +63,13 @@ pub(super) fn origin(destination: NodeId, lane: Lane) -> Uri {
 
 /// The third broker for a call from the first of `ends` to the second, or `None` for a direct call. The choice is
 /// random, so that retries find one that reaches both.
-pub(super) fn choose(
-    image: &Image,
-    links: &Links,
-    ends: [NodeId; 2],
-    is_capable: impl Fn(&BrokerImage) -> bool,
-) -> Option<NodeId> {
+pub(super) fn choose(image: &Image, links: &Links, ends: [NodeId; 2]) -> Option<NodeId> {
     let [_, destination] = ends;
     // Nobody is expected to reach a fenced broker.
     if !links.is_suspect(destination) || image.live_brokers().all(|broker| broker.node_id != destination) {
         return None;
     }
-    let brokers = image.active_brokers().filter(|broker| is_capable(broker)).map(|broker| broker.node_id);
+    let brokers = image.active_brokers().map(|broker| broker.node_id);
     let candidates: Vec<_> =
         brokers.filter(|node| !ends.contains(node) && !links.is_suspect(*node)).collect();
     // A broken link between two zones usually affects all their brokers.

@@ -15,9 +15,9 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use tonic::transport::{Channel, Uri};
 use tonic::{Code, Response, Status};
-use vltava_metadata::{BrokerImage, Image, TopicImage};
+use vltava_metadata::{Image, TopicImage};
 use vltava_model::locking::MutexExt;
-use vltava_model::{BrokerEpoch, ErrorCode, NodeId, Refusal};
+use vltava_model::{ErrorCode, NodeId, Refusal};
 use vltava_proto::status;
 use vltava_proto::v1::{ListOffsetsRequest, OffsetAnswer, OffsetQuery};
 use vltava_transport::Dialer;
@@ -39,8 +39,6 @@ pub struct Peers {
     image: Arc<ArcSwap<Image>>,
     links: Arc<Links>,
     connections: Mutex<BTreeMap<NodeId, PeerConnections>>,
-    /// The registrations of brokers that have turned out to run a release without detours.
-    without_detours: Mutex<BTreeMap<NodeId, BrokerEpoch>>,
 }
 
 /// The connections to one broker.
@@ -67,14 +65,7 @@ pub struct Reply<T> {
 
 impl Peers {
     pub fn new(node_id: NodeId, dialer: Dialer, image: Arc<ArcSwap<Image>>, links: Arc<Links>) -> Self {
-        Self {
-            node_id,
-            dialer,
-            image,
-            links,
-            connections: Mutex::default(),
-            without_detours: Mutex::default(),
-        }
+        Self { node_id, dialer, image, links, connections: Mutex::default() }
     }
 
     /// Sends a request to a broker, and waits for the response no longer than `timeout`. Fails with the
@@ -121,22 +112,6 @@ impl Peers {
         F: Future<Output = Result<Response<T>, Status>>,
     {
         Ok(self.send(node, None, Lane::Own, timeout, call).await?.response.into_inner())
-    }
-
-    /// Like [`Self::request`], for messages with the field `relay_to`, whose value `call` gets. Release 0.5.0
-    /// understands that field, so these requests get around a broken link during an upgrade too.
-    pub async fn request_with_relay_field<T, F>(
-        &self,
-        node: NodeId,
-        timeout: Duration,
-        call: impl FnOnce(Route, Option<u32>) -> F,
-    ) -> Result<T, Refusal>
-    where
-        F: Future<Output = Result<Response<T>, Status>>,
-    {
-        let via = detour::choose(&self.image.load(), &self.links, [self.node_id, node], |_| true);
-        let relay_to = via.map(|_| node.get());
-        self.request_directly(via.unwrap_or(node), timeout, move |route| call(route, relay_to)).await
     }
 
     /// Like [`Self::request`], for a call that this broker makes for a client, possibly to itself. The timeout of
@@ -195,17 +170,7 @@ impl Peers {
     }
 
     fn choose_detour(&self, node: NodeId) -> Option<NodeId> {
-        let has_detours = |broker: &BrokerImage| {
-            self.without_detours.locked().get(&broker.node_id) != Some(&broker.broker_epoch)
-        };
-        detour::choose(&self.image.load(), &self.links, [self.node_id, node], has_detours)
-    }
-
-    /// An upgrade gives the broker a new epoch, which makes it a candidate again.
-    fn record_missing_detours(&self, node: NodeId) {
-        if let Some(broker) = self.image.load().broker(node) {
-            self.without_detours.locked().insert(node, broker.broker_epoch);
-        }
+        detour::choose(&self.image.load(), &self.links, [self.node_id, node])
     }
 
     async fn send<T, F>(
@@ -225,12 +190,7 @@ impl Peers {
         let responding = Box::pin(call(Route { channel: slot.channel(), origin }));
         match tokio::time::timeout(timeout, responding).await {
             Ok(Ok(response)) => Ok(Reply { response, slot }),
-            Ok(Err(status)) => {
-                if let Some(via) = via.filter(|_| is_unknown_method(&status)) {
-                    self.record_missing_detours(via);
-                }
-                Err(slot.report(&status))
-            }
+            Ok(Err(status)) => Err(slot.report(&status)),
             Err(_) => {
                 // On a detour, the destination is more likely to hang than the third broker.
                 if via.is_none() {
@@ -273,7 +233,7 @@ impl Slot {
     }
 }
 
-/// That is how a broker of an earlier release responds.
+/// That is how a broker of the previous release responds to a newer call.
 fn is_unknown_method(status: &Status) -> bool {
     status.code() == Code::Unimplemented && status.details().is_empty()
 }

@@ -2,7 +2,7 @@
 
 use std::future::{pending, ready};
 
-use vltava_metadata::{BrokerState as RegistrationState, Endpoint, record};
+use vltava_metadata::{BrokerImage, BrokerState as RegistrationState, Endpoint, record};
 
 use super::detour::Detour;
 use super::*;
@@ -75,18 +75,6 @@ async fn a_detour_needs_a_running_destination_and_a_reachable_third_broker() {
     peers.links.clear_suspicion(THIRD);
     register(&peers, FAR, 2, RegistrationState::Fenced);
     assert_eq!(prefix_of_next_call(&peers).await, DIRECT);
-}
-
-#[tokio::test]
-async fn a_third_broker_of_an_earlier_release_gets_only_the_relay_field_until_it_restarts() {
-    let peers = three_brokers();
-    peers.links.suspect(FAR);
-    assert_eq!(fail(&peers, FAR, Status::unimplemented("")).await, ErrorCode::BrokerNotAvailable);
-    assert_eq!(prefix_of_next_call(&peers).await, DIRECT);
-    let echo = |_: Route, relay_to: Option<u32>| ready(Ok::<_, Status>(Response::new(relay_to)));
-    assert_eq!(peers.request_with_relay_field(FAR, TIMEOUT, echo).await.unwrap(), Some(2));
-    register(&peers, THIRD, 2, RegistrationState::Active);
-    assert_eq!(prefix_of_next_call(&peers).await, DETOUR);
 }
 
 #[tokio::test]

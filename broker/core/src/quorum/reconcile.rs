@@ -14,7 +14,7 @@ use vltava_metadata::{
 };
 use vltava_model::configs::{ClusterConfig, TopicConfig};
 use vltava_model::racks::BrokerRacks;
-use vltava_model::{BrokerEpoch, MetadataOffset, NodeId, TopicId, TopicPartition};
+use vltava_model::{BrokerEpoch, LevelRange, MetadataOffset, NodeId, TopicId, TopicPartition};
 use vltava_proto::v1::{MetadataRecord, MetadataSnapshot};
 
 use crate::configs;
@@ -63,6 +63,8 @@ enum ReconcilerPhase {
 enum ReconcileError {
     #[error("cannot follow the metadata log: {0}")]
     Metadata(String),
+    #[error("this broker can't join the cluster: {0}")]
+    Level(String),
     /// The broker is shutting down.
     #[error("a shard has closed its logs")]
     ShardClosed,
@@ -104,6 +106,9 @@ impl Reconciler {
                 Ok(()) => {}
                 Err(error @ ReconcileError::Metadata(_)) => {
                     return (self.state.options.fatal)(FatalReason::Metadata, error.to_string());
+                }
+                Err(error @ ReconcileError::Level(_)) => {
+                    return (self.state.options.fatal)(FatalReason::FeatureLevel, error.to_string());
                 }
                 Err(ReconcileError::ShardClosed) => break,
             }
@@ -158,6 +163,10 @@ impl Reconciler {
         let ReconcilerPhase::CatchingUp { target: Some(target) } = self.phase else { return Ok(()) };
         if self.image.offset() < target {
             return Ok(());
+        }
+        // Only a controller of release 0.1.0 admits this broker at such a level.
+        if let Some(problem) = LevelRange::SUPPORTED.incompatibility(self.image.level()) {
+            return Err(ReconcileError::Level(problem));
         }
         let all = Delta::between(Image::empty(), self.image.clone());
         self.state.directories.choose_copies(&self.image, self.state.node_id);
@@ -258,7 +267,7 @@ impl Reconciler {
             }
         }
         if self.is_level_raised() {
-            // Some values of the config file take effect at the new level.
+            // Each replica is told the level.
             for topic in self.image.stored_topics() {
                 for (index, partition) in
                     topic.partitions().filter(|(_, partition)| partition.has_replica(me))
@@ -411,8 +420,7 @@ impl Reconciler {
 
     fn publish(&self, delta: &Delta) {
         let image = &self.image;
-        let everything = self.is_level_raised()
-            || delta.configs().iter().any(|target| !matches!(target, ConfigTarget::Topic(_)));
+        let everything = delta.configs().iter().any(|target| !matches!(target, ConfigTarget::Topic(_)));
         let mut resolved = (*self.state.configs.load_full()).clone();
         let mut resolve = |id: TopicId| match image.stored_topic(id) {
             Some(topic) => {

@@ -12,8 +12,8 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
-use vltava_metadata::{METADATA_VERSION, stored_epochs_to_proto};
-use vltava_model::{Backoff, BrokerEpoch, ClusterId, ErrorCode, Level, LevelRange, MetadataOffset, NodeId};
+use vltava_metadata::stored_epochs_to_proto;
+use vltava_model::{Backoff, BrokerEpoch, ClusterId, ErrorCode, LevelRange, MetadataOffset, NodeId};
 use vltava_proto::status;
 use vltava_proto::v1::controller_client::ControllerClient;
 use vltava_proto::v1::{
@@ -226,7 +226,7 @@ async fn session(
                 last_message = Instant::now();
                 let message = message?;
                 if let controller_message::Message::Heartbeat(reply) = &message
-                    && reply.heartbeat_interval_ms > 0
+
                 {
                     if let Some(sent_ms) = reply.heartbeat_sent_ms {
                         round_trips.record(sent_ms, elapsed_ms(began));
@@ -336,8 +336,6 @@ fn registration(state: &BrokerState) -> RegisterBroker {
         directories: state.working_directories().iter().map(|id| id.to_wire()).collect(),
         previous_broker_epoch: state.clean_epoch.map(BrokerEpoch::get),
         metadata_offset: state.received_offset().get(),
-        // Controllers of release 0.1.0 read this field.
-        features: [(METADATA_VERSION.to_owned(), Level::HIGHEST.get())].into(),
         levels: Some(LevelRange::SUPPORTED.into()),
         stored_epochs: stored_epochs_to_proto(&state.directories.epochs_at_start()),
         metadata_position: state.image().position().or(state.directories.position_at_start()),
@@ -413,16 +411,10 @@ fn handle_message(
                 let image = state.image();
                 let has_vote = |node: NodeId| node == state.node_id || image.has_clock_vote(node);
                 let voters = image.brokers().filter(|broker| has_vote(broker.node_id)).count();
-                // Controllers up to release 0.5.0 also extrapolate the clocks of evacuated brokers.
-                let mut clocks = reply.clocks.clone();
-                clocks.retain(|clock| has_vote(NodeId::new(clock.broker_id)));
-                state.clock.update(state.node_id, &clocks, voters);
+                state.clock.update(state.node_id, &reply.clocks, voters);
             }
             state.set_active(is_active);
-            // Controllers up to release 0.5.0 send none.
-            if !reply.voter_addresses.is_empty() {
-                state.controller_contact.set_voters(reply.voter_addresses);
-            }
+            state.controller_contact.set_voters(reply.voter_addresses);
             if reply.has_duplicate {
                 state.registration.record_duplicate();
             }

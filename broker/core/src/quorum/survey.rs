@@ -48,7 +48,7 @@ pub async fn describe(state: &BrokerState) -> Result<DescribeQuorumResponse, Ref
             });
         }
         while let Some(Ok((address, response))) = requests.join_next().await {
-            // An inactive controller of release 0.1.0 returns an error, which shows that it is running.
+            // A status with details comes from a running controller.
             let silence =
                 response.as_ref().err().filter(|status| status.details().is_empty()).map(status::cause_of);
             if let Ok(response) = &response {
@@ -81,8 +81,7 @@ pub async fn describe(state: &BrokerState) -> Result<DescribeQuorumResponse, Ref
     for replica in quorum.voters.iter_mut().chain(&mut quorum.observers) {
         replica.silence = queried.get(&replica.address).cloned().flatten();
         replica.condition = conditions.get(&replica.address).cloned();
-        // A controller of release 0.2.0 does not send its directory id.
-        let is_other = |id: &&bytes::Bytes| !id.is_empty() && **id != replica.directory_id;
+        let is_other = |id: &&bytes::Bytes| **id != replica.directory_id;
         replica.answering_directory_id =
             directories.get(&replica.address).filter(is_other).cloned().unwrap_or_default();
     }

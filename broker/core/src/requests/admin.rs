@@ -310,7 +310,7 @@ pub async fn list_reassignments(
 /// Shows the automatic repairs.
 ///
 /// # Errors
-/// When no controller responds; `UNSUPPORTED_VERSION` if it is of an earlier release.
+/// When no controller responds.
 pub async fn describe_healing(
     state: &BrokerState,
     caller: &Caller,

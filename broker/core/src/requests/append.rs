@@ -286,7 +286,7 @@ async fn prepare(
     let batch = Batch::parse(encoded)?;
     if batch.header().is_transactional {
         append.transaction.ok_or_else(no_transactional_id)?;
-        membership::check_level(state)?;
+        membership::check_metadata(state)?;
     }
     // The broker's own appends are dead letters, or copies of records that were checked before.
     let mut schema_ids = match caller.is_node() {
@@ -301,9 +301,6 @@ async fn prepare(
     };
     if let Some(check) = schema_ids {
         check.finish(state, &batch, now.into()).await?;
-    }
-    if config.delivery.is_some() {
-        validation::check_schedule_level(&batch, state.image().level())?;
     }
     if let Some(warning) = warning
         && let Some(left_out) = vltava_transport::client_log::admit(caller.host)

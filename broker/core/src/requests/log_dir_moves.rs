@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use vltava_model::{DirectoryId, ErrorCode, Level, NodeId, PartitionIndex, Refusal, TopicPartition};
+use vltava_model::{DirectoryId, ErrorCode, NodeId, PartitionIndex, Refusal, TopicPartition};
 use vltava_proto::v1::LogDirMove;
 use vltava_threads::{joined, offload};
 
@@ -31,8 +31,6 @@ pub enum LogDirMoveError {
         "the replica has {needed} bytes, but the target directory can take only {available}: free some space or choose another one"
     )]
     NoRoom { needed: u64, available: u64 },
-    #[error("moves between log directories need feature level 5: run `vltava upgrade finalize`")]
-    LevelTooLow,
 }
 
 impl From<LogDirMoveError> for Refusal {
@@ -45,7 +43,6 @@ impl From<LogDirMoveError> for Refusal {
             LogDirMoveError::TargetOffline
             | LogDirMoveError::ReplicaOffline
             | LogDirMoveError::NoRoom { .. } => ErrorCode::KafkaStorageError,
-            LogDirMoveError::LevelTooLow => ErrorCode::UnsupportedVersion,
         };
         Self::new(code, error.to_string())
     }
@@ -94,9 +91,6 @@ fn start_one(
     let topic = image.topic_named(&requested.topic).filter(|topic| topic.partition(index).is_some());
     let partition = TopicPartition::new(topic.ok_or(LogDirMoveError::UnknownPartition)?.id, index);
     let is_there = state.directories.of(partition) == Some(target);
-    if image.level() < Level::DIRECTORY_MOVES {
-        return if is_there { Ok(()) } else { Err(LogDirMoveError::LevelTooLow) };
-    }
     // It is remembered first, so that a replica that arrives right now is not missed.
     queue.remember(partition, target);
     let handle = state.partition(partition).ok_or(LogDirMoveError::NoReplica(state.node_id))?;
@@ -136,24 +130,24 @@ fn find_directory(state: &BrokerState, path: &Path) -> Result<DirectoryId, LogDi
 #[cfg(test)]
 mod tests {
     use vltava_metadata::{Image, record};
-    use vltava_model::{ClusterId, MetadataOffset, TopicId};
+    use vltava_model::{ClusterId, Level, MetadataOffset, TopicId};
     use vltava_storage::MemoryStorage;
 
     use super::*;
     use crate::testing;
 
     #[tokio::test]
-    async fn a_move_needs_the_level_and_a_working_target_with_room() {
+    async fn a_move_needs_a_working_target_with_room() {
         let storage = MemoryStorage::new();
         let state = testing::state_in(&storage, &["/one", "/two"]);
         let id = |path: &str| state.directories.with_path(Path::new(path)).unwrap();
         let partition = TopicPartition::new(TopicId::new(1), PartitionIndex::new(0));
         state.directories.place(partition, Some(id("/one")));
         testing::produce(&testing::lead(&state, partition, "t").await, &[b"x"]).await;
-        let request = |level, path: &str| {
+        let request = |path: &str| {
             let records = [
                 record::cluster(ClusterId::new(5)),
-                record::level(Level::new(level).unwrap()),
+                record::level(Level::HIGHEST),
                 record::partition(partition, &testing::single_replica()),
                 record::topic_of_kind(partition.topic, "t", false),
             ];
@@ -164,14 +158,13 @@ mod tests {
                 &mut BTreeMap::new(),
             )
         };
-        assert!(matches!(request(4, "/two"), Err(LogDirMoveError::LevelTooLow)));
-        for (level, path, unfinished) in [(4, "/one", 0), (5, "/two/", 1), (5, "/one", 0)] {
-            request(level, path).unwrap();
+        for (path, unfinished) in [("/one", 0), ("/two/", 1), ("/one", 0)] {
+            request(path).unwrap();
             assert_eq!(disks::unfinished_moves(&state).len(), unfinished);
         }
         storage.set_volume(Path::new("/two"), 1_000, 1_000);
-        assert!(matches!(request(5, "/two"), Err(LogDirMoveError::NoRoom { .. })));
+        assert!(matches!(request("/two"), Err(LogDirMoveError::NoRoom { .. })));
         state.directories.fail(id("/two"), "a test");
-        assert!(matches!(request(5, "/two"), Err(LogDirMoveError::TargetOffline)));
+        assert!(matches!(request("/two"), Err(LogDirMoveError::TargetOffline)));
     }
 }

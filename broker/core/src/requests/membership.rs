@@ -9,7 +9,7 @@
 //! 2. [`append`](super::append) with [`Membership::Confirmed`]. The log rejects the batch if it has a later
 //!    marker of the producer.
 
-use vltava_model::{ErrorCode, LeaderEpoch, Level, Refusal};
+use vltava_model::{ErrorCode, LeaderEpoch, Refusal};
 
 use super::target;
 use crate::shard::handle::PartitionHandle;
@@ -44,50 +44,28 @@ pub fn log_end(
     Ok(LogEnd { epoch, offset: shared.log_end() })
 }
 
-/// Checks that every node of the cluster can read transactions.
-///
-/// # Errors
-/// When the feature level is too low; `COORDINATOR_LOAD_IN_PROGRESS` until this broker has metadata, since
-/// other brokers send requests as soon as it runs.
-pub fn check_level(state: &BrokerState) -> Result<(), Refusal> {
-    let image = state.image();
+/// Fails with `COORDINATOR_LOAD_IN_PROGRESS` until this broker has metadata, since other brokers send requests as soon as
+/// it runs.
+pub fn check_metadata(state: &BrokerState) -> Result<(), Refusal> {
     state
-        .check_metadata(&image)
-        .map_err(|unknown| Refusal { code: ErrorCode::CoordinatorLoadInProgress, ..unknown })?;
-    if image.level() >= Level::TRANSACTIONS {
-        return Ok(());
-    }
-    let message = format!(
-        "transactions need feature level {}: run `vltava upgrade finalize` when all nodes are upgraded",
-        Level::TRANSACTIONS
-    );
-    Err(Refusal::new(ErrorCode::UnsupportedForMessageFormat, message))
+        .require_metadata()
+        .map_err(|unknown| Refusal { code: ErrorCode::CoordinatorLoadInProgress, ..unknown })
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
-    use vltava_metadata::{Image, record};
-    use vltava_model::ClusterId;
     use vltava_storage::MemoryStorage;
 
     use super::*;
     use crate::testing;
 
     #[tokio::test]
-    async fn no_upgrade_is_suggested_before_the_level_is_known() {
+    async fn requests_are_retried_until_the_broker_has_metadata() {
         let state = testing::state(&MemoryStorage::new());
-        let refused = || check_level(&state).map_err(|refusal| refusal.code);
-        assert_eq!(refused(), Err(ErrorCode::CoordinatorLoadInProgress));
-        for (level, expected) in
-            [(Level::FIRST, Err(ErrorCode::UnsupportedForMessageFormat)), (Level::TRANSACTIONS, Ok(()))]
-        {
-            let empty = Image::empty();
-            let records = [record::cluster(ClusterId::new(5)), record::level(level)];
-            let image = empty.replayed(empty.offset(), &records).expect("valid records");
-            state.image.store(Arc::new(image));
-            assert_eq!(refused(), expected, "{level}");
-        }
+        assert_eq!(check_metadata(&state).unwrap_err().code, ErrorCode::CoordinatorLoadInProgress);
+        state.image.store(Arc::new(testing::registered(None)));
+        check_metadata(&state).unwrap();
     }
 }

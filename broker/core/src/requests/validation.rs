@@ -4,7 +4,7 @@
 use vltava_model::batch::{Batch, Record, RecordView, RecordsSummary, TimestampType};
 use vltava_model::configs::TopicConfig;
 use vltava_model::timestamps::is_plausible_time;
-use vltava_model::{ErrorCode, Level, Refusal};
+use vltava_model::{ErrorCode, Refusal};
 use vltava_schedule::{Timing, implausible_header_warning};
 
 /// Limit on the record errors of a rejected batch. Above it none is listed, and the error applies to the
@@ -105,20 +105,6 @@ fn validate_scheduled(
         }
     })?;
     errors.into_result().map(|()| (summary, warning))
-}
-
-/// Checks that every broker of a cluster at this level can read the due times of a validated batch.
-pub fn check_schedule_level(batch: &Batch, level: Level) -> Result<(), InvalidBatch> {
-    if level >= Level::ISO_SCHEDULE_HEADERS {
-        return Ok(());
-    }
-    let mut errors = RecordErrors::default();
-    batch.visit(|record| {
-        if let Err(error) = Timing::check_readable_at_level_3(&record) {
-            errors.add(record.offset.since(batch.header().base_offset) as u32, error.to_string());
-        }
-    })?;
-    errors.into_result()
 }
 
 #[derive(Default)]
@@ -222,7 +208,7 @@ fn compress(
 
 #[cfg(test)]
 mod tests {
-    use vltava_model::batch::{BatchBuilder, Compression, NO_TIMESTAMP, RecordHeader};
+    use vltava_model::batch::{BatchBuilder, Compression, NO_TIMESTAMP};
     use vltava_model::configs::CleanupPolicy;
 
     use super::*;
@@ -273,18 +259,6 @@ mod tests {
             TopicConfig { cleanup: CleanupPolicy { delete: false, compact: true }, ..TopicConfig::default() };
         let message = validate(batch, &config, 100, MAX).unwrap_err().refusal.message;
         assert!(message.contains("record 1 ") && message.contains("(and 1 more)"), "{message}");
-    }
-
-    #[test]
-    fn new_spellings_of_due_times_wait_for_their_feature_level() {
-        let mut builder = BatchBuilder::new(Compression::None);
-        for delay in ["5m", "PT5M"] {
-            builder.append(1, None, None, &[RecordHeader::new("deliver-after", Some(delay.into()))]).unwrap();
-        }
-        let batch = builder.build_batch();
-        let message = check_schedule_level(&batch, Level::SCHEDULED_DELIVERY).unwrap_err().refusal.message;
-        assert!(message.contains("record 1 ") && message.contains("upgrade finalize"), "{message}");
-        check_schedule_level(&batch, Level::ISO_SCHEDULE_HEADERS).unwrap();
     }
 
     #[test]

@@ -65,7 +65,7 @@ pub struct MarkerSpec {
     pub marker: EndMarker,
     /// Whether the marker bumps the producer's epoch.
     pub rule: EpochRule,
-    /// Increases with each request of a coordinator. Administrators and earlier releases send none.
+    /// Increases with each request of a coordinator. Administrators send none.
     pub attempt: Option<u64>,
 }
 

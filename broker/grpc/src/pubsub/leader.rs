@@ -27,7 +27,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// A batch that all in-sync replicas have.
 pub struct StoredBatch {
     pub base_offset: Offset,
-    /// Whether the leader took it for a retry. Leaders before release 0.5.0 do not report that.
+    /// Whether the leader took it for a retry.
     pub is_duplicate: bool,
 }
 
@@ -100,8 +100,7 @@ impl PartitionLeader<'_> {
 
     /// Reads stored batches with this node's permissions. It fills in the request's partition and format.
     ///
-    /// A fetch that waits gets no batch above `max_bytes`, because thousands of them can complete at once. Leaders
-    /// before release 0.5.0 send the first batch regardless.
+    /// A fetch that waits gets no batch above `max_bytes`, because thousands of them can complete at once.
     pub async fn fetch(self, request: FetchRequest) -> Result<FetchResponse, Refusal> {
         let Self { state, partition } = self;
         let node = target::leader(state, partition)?;

@@ -12,7 +12,6 @@ use vltava_broker_core::configs;
 use vltava_broker_core::request_memory::StreamMemory;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, target};
 use vltava_broker_core::state::BrokerState;
-use vltava_broker_services::groups::share_requests;
 use vltava_broker_services::queues::dead_letters::topic::check_no_loop;
 use vltava_coordinator::GroupId;
 use vltava_model::access::QuotaKey;
@@ -100,7 +99,7 @@ impl Worker {
             first.get_or_insert(relay::find_topic(&state, &caller, Operation::Read, name).await?);
         }
         let first = first.ok_or_else(|| invalid("a worker must name topics"))?;
-        share_requests::check_level(&state)?;
+        state.require_metadata()?;
         setup::prepare(&state, &caller, &group, &first).await?;
         join.topics.iter().try_for_each(|name| check_no_loop(&state, &group, name))?;
         let is_paused = watch::Sender::new(false);

@@ -46,7 +46,7 @@ pub async fn heartbeat(
         },
     };
     if status == MemberStatus::Joining {
-        share_requests::check_level(&groups.state)?;
+        groups.state.require_metadata()?;
         // The first member of any group has the coordinators' topic created.
         groups::coordinator(&groups.state, &caller, &group).await?;
     }

@@ -14,7 +14,6 @@ use vltava_broker_core::configs;
 use vltava_broker_core::request_memory::{ResponsePermit, StreamMemory};
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
 use vltava_broker_core::state::BrokerState;
-use vltava_broker_services::groups::share_requests;
 use vltava_broker_services::queues::Queues;
 use vltava_broker_services::queues::delivery::Delivery;
 use vltava_broker_services::queues::session::{FetchLimits, PendingAcknowledgements, ShareSession};
@@ -125,7 +124,7 @@ impl MemberStream {
         }
         let group = GroupId::from(open.group_id);
         authorise(&caller, Operation::Read, &Resource::Group(group.as_str()))?;
-        share_requests::check_level(&queues.state)?;
+        queues.state.require_metadata()?;
         let mut session = ShareSession::new(queues.clone(), group.clone());
         session.is_relay = open.is_relay;
         Ok(Self {

@@ -138,7 +138,7 @@ async fn offsets(
     let state = &transactions.state;
     let (id, _) = producer(request.producer.as_ref())?;
     authorise(caller, Operation::Write, &Resource::TransactionalId(id.as_str()))?;
-    membership::check_level(state)?;
+    membership::check_metadata(state)?;
     let group = GroupId::from(&*request.group_id);
     authorise(caller, Operation::Read, &Resource::Group(group.as_str()))?;
     for requested in &request.partitions {

@@ -194,7 +194,7 @@ fn session_key(
     group: Option<String>,
     member: Option<String>,
 ) -> Result<SessionKey, Refusal> {
-    share_requests::check_level(&context.state)?;
+    context.state.require_metadata()?;
     let group = group.filter(|id| !id.is_empty()).ok_or_else(|| invalid("GroupId must not be empty"))?;
     authorise(&context.caller, Operation::Read, &Resource::Group(&group))?;
     Ok((GroupId::from(group), share_requests::member_id(&member.unwrap_or_default())?))

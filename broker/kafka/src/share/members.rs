@@ -101,7 +101,7 @@ pub async fn describe(context: &Context, request: ShareGroupDescribeRequest) -> 
 }
 
 async fn describe_group(context: &Context, group_id: &str) -> Result<DescribedGroup, Refusal> {
-    share_requests::check_level(&context.state)?;
+    context.state.require_metadata()?;
     let (group, caller) = (GroupId::from(group_id), &context.caller);
     let id = group.clone();
     let found = groups::ask(context.groups(), caller, Operation::Describe, &group, move |turn| {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_broker_core::requests::backlog::{self, Query};
 use vltava_broker_core::requests::{Operation, Resource, TopicRef, authorise, may, target};
-use vltava_broker_services::groups::{offset_changes, requests as groups, share_requests};
+use vltava_broker_services::groups::{offset_changes, requests as groups};
 use vltava_coordinator::{GroupId, OffsetKey, Position};
 use vltava_kafka::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequest;
 use vltava_kafka::messages::alter_share_group_offsets_response::{
@@ -57,7 +57,7 @@ async fn describe_group(
     requested: RequestedGroup,
 ) -> Result<Vec<DescribedTopic>, Refusal> {
     let (state, caller) = (&context.state, &context.caller);
-    share_requests::check_level(state)?;
+    state.require_metadata()?;
     let group = GroupId::from(requested.group_id);
     let id = group.clone();
     let positions = groups::ask(context.groups(), caller, Operation::Describe, &group, move |turn| {
@@ -131,7 +131,7 @@ async fn alter_group(
     request: AlterShareGroupOffsetsRequest,
 ) -> Result<Vec<AlteredTopic>, Refusal> {
     let (state, caller) = (&context.state, &context.caller);
-    share_requests::check_level(state)?;
+    state.require_metadata()?;
     let image = state.image();
     let (mut responses, mut offsets, mut names) = (Vec::new(), Vec::new(), Vec::new());
     for requested in request.topics {
@@ -195,7 +195,7 @@ async fn delete_topics(
     request: DeleteShareGroupOffsetsRequest,
 ) -> Result<Vec<DeletedTopic>, Refusal> {
     let (state, caller) = (&context.state, &context.caller);
-    share_requests::check_level(state)?;
+    state.require_metadata()?;
     let image = state.image();
     let find = |name: &str| {
         target::topic(state, &image, caller, Operation::Read, TopicRef::named(name)).map(|it| it.id)

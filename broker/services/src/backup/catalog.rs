@@ -15,7 +15,7 @@ use vltava_proto::v1::{
     Catalog, CatalogPartition, CatalogTopic, ConfigRecord, ExportCatalogRequest, ExportCatalogResponse,
 };
 
-use super::{check_level, invalid};
+use super::invalid;
 use crate::groups::topic::OFFSETS;
 use crate::schedules::{Schedules, records, state_host, state_requests};
 
@@ -28,7 +28,6 @@ pub async fn export(
     state.read_index.catch_up().await;
     let image = state.image();
     state.check_current(&image)?;
-    check_level(state, &image)?;
     let is_restoring = |topic: &TopicImage| state.topic_config(topic.id).is_restoring;
     let mut catalog = Catalog::default();
     let mut wanted = Vec::new();

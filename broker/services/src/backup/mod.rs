@@ -18,20 +18,8 @@ pub mod remote_catalog;
 
 use vltava_broker_core::requests::TopicRef;
 use vltava_broker_core::state::BrokerState;
-use vltava_metadata::{Image, TopicImage};
-use vltava_model::{ErrorCode, Level, Refusal, TopicId};
-
-fn check_level(state: &BrokerState, image: &Image) -> Result<(), Refusal> {
-    state.check_metadata(image)?;
-    if image.level() >= Level::BACKUPS {
-        return Ok(());
-    }
-    let message = format!(
-        "backups need feature level {}: run `vltava upgrade finalize` when all nodes are upgraded",
-        Level::BACKUPS
-    );
-    Err(Refusal::new(ErrorCode::UnsupportedVersion, message))
-}
+use vltava_metadata::TopicImage;
+use vltava_model::{ErrorCode, Refusal, TopicId};
 
 /// An import must not touch a topic that is in use.
 fn check_restoring(state: &BrokerState, topic: &TopicImage) -> Result<(), Refusal> {

@@ -11,7 +11,7 @@ use vltava_commitlog::log::AbortedTransaction;
 use vltava_model::{Offset, PartitionIndex, Refusal};
 use vltava_proto::v1::{AbortedRecords, ExportBatchesRequest, ExportBatchesResponse};
 
-use super::{await_topic, check_level};
+use super::await_topic;
 
 async fn find(state: &BrokerState, handle: &PartitionHandle, at: OffsetSpec) -> Result<Offset, Refusal> {
     Ok(offsets::find(state, handle, None, at, Isolation::ReadCommitted).await?.offset.unwrap_or_default())
@@ -24,7 +24,7 @@ pub async fn export(
     request: &ExportBatchesRequest,
     grant: impl FnOnce() -> usize,
 ) -> Result<ExportBatchesResponse, Refusal> {
-    check_level(state, &state.image())?;
+    state.require_metadata()?;
     let topic = await_topic(state, &request.topic_id).await?;
     let handle =
         target::partition(state, caller, Operation::Read, topic, PartitionIndex::new(request.partition))?;

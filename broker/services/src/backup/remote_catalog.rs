@@ -10,7 +10,7 @@ use vltava_broker_core::peers::Route;
 use vltava_broker_core::remote_store::{CatalogStatus, RemoteStore};
 use vltava_broker_core::requests::{Caller, target};
 use vltava_broker_core::state::BrokerState;
-use vltava_model::{ErrorCode, Level, PartitionIndex, Refusal};
+use vltava_model::{ErrorCode, PartitionIndex, Refusal};
 use vltava_proto::v1::{Catalog, CatalogGroup, ExportCatalogRequest, ExportGroupsRequest};
 use vltava_remote_log::StoreError;
 use vltava_remote_log::catalog::{CatalogSummary, Catalogs};
@@ -75,7 +75,7 @@ pub async fn run(groups: Arc<GroupCoordinators>, schedules: Arc<Schedules>) {
 fn is_keeper(state: &BrokerState) -> bool {
     let image = state.image();
     let first = image.active_brokers().map(|broker| broker.node_id).min();
-    first == Some(state.node_id) && image.level() >= Level::BACKUPS && state.check_current(&image).is_ok()
+    first == Some(state.node_id) && state.check_current(&image).is_ok()
 }
 
 /// Returns what the store has now.

@@ -17,7 +17,7 @@ const FETCH_IDLE_LIMIT: Duration = Duration::from_secs(30);
 const CONSUMER: &str = "consumer";
 
 /// The broker of a `PubSub` subscriber reports these reasons in the metadata of its commits. They thus outlast the
-/// member and a move of the coordinator, and need nothing new from a coordinator of an earlier release.
+/// member and a move of the coordinator.
 const REPORTED_REASONS: [(LagReason, &str); 2] =
     [(LagReason::Overdue, "vltava.overdue-delivery"), (LagReason::Skipped, "vltava.skipped-records")];
 

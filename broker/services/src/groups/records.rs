@@ -61,7 +61,6 @@ fn offset_value(committed: OffsetAndMetadata) -> Bytes {
         is_mirrored: committed.is_mirrored,
         source_offset: committed
             .source
-            .filter(|it| it.is_durable)
             .map_or(-1, |it| if it.is_assumed { ASSUMED_SOURCE_OFFSET } else { it.offset.get() as i64 }),
     };
     value.to_bytes(version)
@@ -138,7 +137,7 @@ fn read_offset(value: Bytes) -> Result<OffsetAndMetadata, DecodeError> {
         topic_id: Some(value.topic_id).filter(|id| *id != [0; 16]).and_then(|id| TopicId::from_slice(&id)),
         is_mirrored: value.is_mirrored,
         source: Offset::from_wire(if is_assumed { value.offset } else { value.source_offset })
-            .map(|offset| SourceOffset { offset, is_durable: true, is_assumed }),
+            .map(|offset| SourceOffset { offset, is_assumed }),
     })
 }
 

@@ -61,8 +61,7 @@ pub fn known_coordinator(image: &Image, group: &GroupId) -> Option<NodeId> {
     OFFSETS.coordinator(image, group.as_str())
 }
 
-/// Clients retry the coordinator lookup only on this code. The message has the cause, such as an upgrade that
-/// is not finalized.
+/// Clients retry the coordinator lookup only on this code. The message has the cause.
 fn coordinator_unavailable(caller: &Caller, refusal: Refusal) -> Refusal {
     if let Some(left_out) = client_log::admit(caller.host) {
         tracing::warn!(

@@ -2,11 +2,10 @@
 
 use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
-use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::{
     ConsumerHeartbeatResult, GroupId, LoadedShareState, MemberId, Owner, ShareHeartbeat, ShareWrite,
 };
-use vltava_model::{ErrorCode, LeaderEpoch, Level, PartitionIndex, Refusal, TopicId, TopicPartition};
+use vltava_model::{ErrorCode, LeaderEpoch, PartitionIndex, Refusal, TopicId, TopicPartition};
 use vltava_proto::v1::{
     LoadShareStateRequest, LoadShareStateResponse, SharePartitionKey, StoreShareStateRequest,
     StoreShareStateResponse,
@@ -25,20 +24,6 @@ pub fn member_id(id: &str) -> Result<MemberId, Refusal> {
     }
 }
 
-/// Checks that every node of the cluster knows share groups.
-pub fn check_level(state: &BrokerState) -> Result<(), Refusal> {
-    let image = state.image();
-    state.check_metadata(&image)?;
-    if image.level() >= Level::SHARE_GROUPS {
-        return Ok(());
-    }
-    let message = format!(
-        "share groups need feature level {}: run `vltava upgrade finalize` when all nodes are upgraded",
-        Level::SHARE_GROUPS
-    );
-    Err(Refusal::new(ErrorCode::UnsupportedVersion, message))
-}
-
 /// Handles a heartbeat, by which a member also joins and leaves.
 ///
 /// # Errors
@@ -50,7 +35,7 @@ pub async fn heartbeat(
     group: &GroupId,
     heartbeat: ShareHeartbeat,
 ) -> Result<ConsumerHeartbeatResult, Refusal> {
-    check_level(&groups.state)?;
+    groups.state.require_metadata()?;
     for topic in heartbeat.topics.iter().flatten() {
         authorise(caller, Operation::Describe, &Resource::Topic(topic))?;
     }

@@ -6,7 +6,7 @@ use vltava_broker_core::requests::{Caller, Operation, Resource, admin, authorise
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::GroupId;
 use vltava_coordinator::streams::{InternalTopicSpec, StreamsHeartbeat, StreamsHeartbeatResult};
-use vltava_model::{ErrorCode, Level, Refusal};
+use vltava_model::Refusal;
 use vltava_proto::v1::{CreateTopicsRequest, NewTopic};
 use vltava_transport::client_log;
 
@@ -24,13 +24,6 @@ pub async fn heartbeat(
     group: &GroupId,
     heartbeat: StreamsHeartbeat,
 ) -> Result<StreamsHeartbeatResult, Refusal> {
-    if groups.state.image().level() < Level::STREAMS_GROUPS {
-        let message = format!(
-            "streams groups need feature level {}: run `vltava upgrade finalize`",
-            Level::STREAMS_GROUPS
-        );
-        return Err(Refusal::new(ErrorCode::UnsupportedVersion, message));
-    }
     for topic in heartbeat.topology.iter().flat_map(|topology| topology.topics()) {
         authorise(caller, Operation::Describe, &Resource::Topic(topic))?;
     }

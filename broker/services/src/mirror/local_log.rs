@@ -45,16 +45,6 @@ impl LocalLog {
         Self { state, link, handle, epoch, appends: JoinSet::new(), tail: None }
     }
 
-    /// When the oldest local segment was created. Compaction keeps that time.
-    pub async fn created_ms(&self) -> Result<i64, Refusal> {
-        let closed = || Refusal::new(ErrorCode::NotLeaderOrFollower, "the local log is closed");
-        let reader = self.handle.shared().reader().ok_or_else(closed)?;
-        let segments = joined(offload(move || reader.segments_from(reader.log_start()))).await;
-        let segments =
-            segments.map_err(|error| Refusal::new(ErrorCode::KafkaStorageError, error.to_string()))?;
-        segments.first().map(|segment| segment.created_ms).ok_or_else(closed)
-    }
-
     /// Waits until the whole log is committed, and returns its end.
     pub async fn tail(&mut self) -> Result<LocalTail, Refusal> {
         // The log shows which of them have succeeded.

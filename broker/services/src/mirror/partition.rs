@@ -11,13 +11,13 @@ use tokio::time::Instant;
 use vltava_broker_core::state::BrokerState;
 use vltava_kafka_client::{Error, FetchPosition, FetchedRecords, LogEnds, TopicPartition};
 use vltava_metadata::{MirroredTopic, MissedRange};
-use vltava_mirror::tombstones::{CopyAges, TombstoneRisk};
+use vltava_mirror::tombstones::CopyAges;
 use vltava_mirror::{
     AbortedStart, BATCH_OFFSETS_MAX, ConfigGate, Copier, CopyError, CopyStep, LocalTail, SourceOffsets,
     SourceResponse,
 };
 use vltava_model::batch::Batch;
-use vltava_model::{Backoff, ErrorCode, Level, Offset, Refusal};
+use vltava_model::{Backoff, ErrorCode, Offset, Refusal};
 use vltava_proto::v1::change_mirror_request::Change;
 use vltava_proto::v1::{MirrorState, MirrorTransition, MirrorTransitions, MissedOffsetsReport};
 use vltava_threads::lock;
@@ -46,8 +46,7 @@ pub(super) struct PartitionTask {
     status: Arc<Mutex<PartitionStatus>>,
     /// When the copy of an empty log began. It cannot need tombstones that were removed before.
     empty_at: Option<Instant>,
-    /// When the oldest local segment was created. Below [`Level::COPY_AGES`], it stands in for the age of the copy.
-    created_ms: Option<i64>,
+
     suspicious_since: Option<Instant>,
 }
 
@@ -66,7 +65,6 @@ impl PartitionTask {
             link,
             status: mirrors.status(partition),
             empty_at: (shared.log_start() == shared.log_end()).then(Instant::now),
-            created_ms: None,
             suspicious_since: None,
         }
     }
@@ -131,13 +129,6 @@ impl PartitionTask {
                         memory = vec![Arc::new(self.link.budget.unchecked_bytes.acquire(bytes).await)];
                         Box::pin(self.check_configs(offsets)).await?;
                         gate.record_check(offsets.high_watermark);
-                    }
-                    if copier.has_cleaned_offsets()
-                        && self.empty_at.is_none()
-                        && self.created_ms.is_none()
-                        && self.state.image().level() < Level::COPY_AGES
-                    {
-                        self.created_ms = Some(Box::pin(self.log.created_ms()).await?);
                     }
                     self.record_progress(&copier, offsets, &batches);
                     if lock(&self.status).may_lack_tombstones {
@@ -247,15 +238,8 @@ impl PartitionTask {
                     .empty_at
                     .map(|at| at.elapsed().as_millis() as u64)
                     .or(self.topic.created_ms.map(age)),
-                replica: self.created_ms.map(age),
             };
-            let risk = if config.cleanup.compact {
-                ages.risk(config.delete_retention_ms)
-            } else {
-                TombstoneRisk::None
-            };
-            status.relies_on_replica_age |= risk == TombstoneRisk::Unknown;
-            if risk == TombstoneRisk::Possible {
+            if config.cleanup.compact && ages.may_lack_tombstones(config.delete_retention_ms) {
                 status.may_lack_tombstones = true;
                 tracing::warn!(mirror = %self.link.name, partition = %self.source,
                     "the lag exceeds delete.retention.ms, so tombstones may be missing: run `vltava mirror verify`");
@@ -317,7 +301,7 @@ impl PartitionTask {
     async fn report_missed_tombstones(&self) -> Result<(), Refusal> {
         let image = self.state.image();
         let is_stored = image.mirrors().topic(self.topic.id).is_some_and(|topic| topic.may_lack_tombstones);
-        if is_stored || image.level() < Level::MIRROR_LOSSES {
+        if is_stored {
             return Ok(());
         }
         self.send(Change::MissedTombstones(self.topic.id.to_wire())).await

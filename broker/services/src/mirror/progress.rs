@@ -31,8 +31,6 @@ pub struct PartitionProgress {
     pub is_uncompared: bool,
     /// Whether compacted offsets were copied with a lag above `delete.retention.ms`.
     pub may_lack_tombstones: bool,
-    /// Whether only the age of this replica rules that out. A moved or rebuilt replica is younger than the copy.
-    pub relies_on_replica_age: bool,
 }
 
 pub(super) struct PartitionStatus {
@@ -43,7 +41,6 @@ pub(super) struct PartitionStatus {
     pub timestamp_ms: Option<i64>,
     pub is_uncompared: bool,
     pub may_lack_tombstones: bool,
-    pub relies_on_replica_age: bool,
     error: Option<String>,
     lag: LagTracker,
     is_current: bool,
@@ -61,7 +58,6 @@ impl PartitionStatus {
             timestamp_ms: None,
             is_uncompared: false,
             may_lack_tombstones: false,
-            relies_on_replica_age: false,
             error: None,
             lag: LagTracker::default(),
             is_current: false,
@@ -126,7 +122,6 @@ impl PartitionStatus {
             error: self.error.clone(),
             is_uncompared: self.is_uncompared,
             may_lack_tombstones: self.may_lack_tombstones,
-            relies_on_replica_age: self.relies_on_replica_age,
         }
     }
 }

@@ -119,7 +119,7 @@ async fn drain_transactions(
     loop {
         let reports = brokers::run(&control.state, view.name(), MirrorTask::HoldTransactions, topics).await;
         if reports.problems.is_empty() || started_at.elapsed() > DRAIN_TIMEOUT {
-            // Brokers of 0.4.0 refuse the task. That is safe, because stopped topics settle only without transactions.
+            // Skipping a broker is safe, because stopped topics settle only without transactions.
             for error in &reports.errors {
                 tracing::warn!(mirror = view.name(), %error, "cannot delay new transactions on a broker, so the cutover may interrupt them");
             }

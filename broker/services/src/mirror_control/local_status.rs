@@ -149,11 +149,6 @@ fn fetch_problem(control: &MirrorControl, view: &MirrorView, topic: &TopicImage)
                 return Some(view.problem(Kind::Stalled, &topic.name, "the source does not respond"));
             }
             _ if progress.may_lack_tombstones => warning = Some(evidence::MISSED_TOMBSTONES),
-            _ if progress.relies_on_replica_age => {
-                warning = warning.or(Some(
-                    "if the copy began more than delete.retention.ms ago, it may lack tombstones: run `vltava mirror verify`",
-                ));
-            }
             _ if progress.is_uncompared => {
                 warning =
                     warning.or(Some("the last record was not compared, because the source no longer has it"));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
-use vltava_model::{ErrorCode, Level, MetadataOffset, Refusal, TopicId};
+use vltava_model::{ErrorCode, MetadataOffset, Refusal, TopicId};
 use vltava_proto::v1::{
     CheckMirrorSourceRequest, CheckMirrorSourceResponse, MirrorTask, MirrorTaskRequest, MirrorTaskResponse,
 };
@@ -121,9 +121,8 @@ async fn mark_offsets(
 ) -> MirrorTaskResponse {
     let topics = view.filter(|topic| ids.contains(&topic.image.id) && topic.record.is_demoted);
     let names: Arc<BTreeSet<_>> = Arc::new(topics.iter().map(|topic| topic.image.name.clone()).collect());
-    let is_durable = view.image.level() >= Level::MIRRORED_GROUPS;
     let results = requests::ask_each(&control.groups, move |turn| {
-        turn.groups.mark_offsets_mirrored(|key| names.contains(&key.topic), is_durable, turn.output);
+        turn.groups.mark_offsets_mirrored(|key| names.contains(&key.topic), turn.output);
     })
     .await;
     let covered = results.into_iter().filter(|(_, result)| result.is_ok());

@@ -22,7 +22,7 @@ use vltava_mirror::resync::{
 use vltava_mirror::retention::deletes_sooner;
 use vltava_mirror::source_losses::SourceLosses;
 use vltava_model::configs::table::DELETE_PROTECTION;
-use vltava_model::{ErrorCode, Level, MirrorState, Refusal, TopicId, schema_registry};
+use vltava_model::{MirrorState, Refusal, TopicId, schema_registry};
 use vltava_proto::v1::{
     self, MirrorChange, MirrorTask, MirrorTopicChange, MirrorTopicsRequest, MirroredTopicRecord,
 };
@@ -90,11 +90,6 @@ async fn run(
     method: Method,
 ) -> Result<MirrorChange, Refusal> {
     let view = MirrorView::for_request(&control.state, caller, Operation::Alter, &request.name).await?;
-    if method == Method::Truncate && view.image.level() < Level::LOG_CUTS {
-        let message =
-            format!("truncation needs feature level {}: run `vltava upgrade finalize`", Level::LOG_CUTS);
-        return Err(Refusal::new(ErrorCode::UnsupportedVersion, message));
-    }
     let source = control.mirrors.cluster(&view.mirror)?;
     let mut resync =
         Resync { control, caller, request: &request, view, source, method, change: MirrorChange::default() };

@@ -9,7 +9,7 @@ use vltava_metadata::Mirror;
 use vltava_mirror::resync::{FAILOVER_ADVICE, is_failed_over};
 use vltava_mirror::{Overrides, Selection};
 use vltava_model::configs::table::CLEANUP_POLICY;
-use vltava_model::{ClusterId, ErrorCode, Level, MirrorState, Refusal};
+use vltava_model::{ClusterId, ErrorCode, MirrorState, Refusal};
 use vltava_proto::v1::change_mirror_request::Change;
 use vltava_proto::v1::{
     DeleteMirrorRequest, MirrorChange, MirrorProblemKind, MirrorRecord, MirrorTask, MirrorTopicsRequest,
@@ -106,17 +106,7 @@ async fn check(control: &MirrorControl, mut mirror: Mirror) -> Result<Mirror, Re
     mirror.deleted_topics.retain(|name| topics.matches_topic(name));
     state.read_index.catch_up_once().await;
     let image = state.image();
-    if image.level() < Level::MIRRORS {
-        return Err(blocked(format!(
-            "mirroring needs feature level {}: run `vltava upgrade finalize`",
-            Level::MIRRORS
-        )));
-    }
-    if image.level() < Level::MIRROR_TOPIC_SETTINGS && mirror.configs.keys().any(|key| key.contains(':')) {
-        return Err(blocked(
-            "an override can't name topics until the upgrade is finalized: run `vltava upgrade finalize`",
-        ));
-    }
+    state.check_metadata(&image)?;
     let broker_count = image.brokers().count();
     if mirror.replication_factor as usize > broker_count {
         let message =

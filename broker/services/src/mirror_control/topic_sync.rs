@@ -12,7 +12,7 @@ use vltava_model::configs::table::{
     CLEANUP_POLICY, DELIVER_TO, KEY_SCHEMA_VALIDATION, RESTORE_IN_PROGRESS, RESTORE_SOURCE,
     VALUE_SCHEMA_VALIDATION,
 };
-use vltava_model::{ErrorCode, MirrorState, Refusal, TopicId, schema_registry};
+use vltava_model::{MirrorState, Refusal, TopicId, schema_registry};
 use vltava_proto::v1::change_mirror_request::Change;
 use vltava_proto::v1::{
     MirrorProblem, MirrorProblemKind as Kind, NewMirroredTopic, NewMirroredTopics, NewTopic, TopicReplacement,
@@ -275,14 +275,7 @@ impl<'a> TopicSync<'a> {
     async fn replace(&mut self, old: &TopicImage, copy: NewMirroredTopic) -> Result<(), Refusal> {
         let time_ms = self.control.state.clock.certain_ms().ok();
         let request = TopicReplacement { topic_id: id_bytes(old.id), copy: Some(copy), time_ms };
-        self.send(Change::ReplaceTopic(request)).await.map_err(|refusal| match refusal.code {
-            // This is how a controller of 0.4.0 responds to a change that it does not know.
-            ErrorCode::InvalidRequest => blocked(format!(
-                "the active controller refuses to replace it ({}): upgrade all controllers, and repeat the command",
-                refusal.message
-            )),
-            _ => refusal,
-        })
+        self.send(Change::ReplaceTopic(request)).await
     }
 
     fn convert_configs(&mut self, name: &str, configs: &Configs) -> Result<CopiedConfigs, Refusal> {

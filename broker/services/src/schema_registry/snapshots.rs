@@ -7,7 +7,7 @@ use vltava_broker_core::requests::schema_log::{self, Freshness};
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
 use vltava_broker_core::state::BrokerState;
 use vltava_model::schema_registry::TOPIC;
-use vltava_model::{ErrorCode, Level, Refusal};
+use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::v1::{ImportSchemasResponse, SchemaRecord};
 use vltava_registry::Registry;
 
@@ -20,9 +20,6 @@ const SNAPSHOT_BYTES_MAX: usize = 1 << 30;
 
 /// Empty unless the built-in registry uses the topic: another registry's topic is backed up like any other.
 pub async fn export(state: &Arc<BrokerState>, caller: &Caller) -> Result<Vec<SchemaRecord>, Refusal> {
-    if state.image().level() < Level::SCHEMA_REGISTRY {
-        return Ok(Vec::new());
-    }
     schema_log::confirm_metadata(state).await?;
     let image = state.image();
     if image.topic_named(TOPIC).is_none() {

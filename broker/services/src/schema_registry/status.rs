@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_broker_core::state::BrokerState;
-use vltava_model::Level;
 use vltava_model::configs::table::SCHEMA_REGISTRY_WARN_FROM_OFFSET;
 use vltava_model::locking::MutexExt;
 use vltava_model::schema_registry::TOPIC;
@@ -147,12 +146,11 @@ fn doubtful_records(state: &BrokerState) -> Option<String> {
     let texts = Vec::from_iter(listed.iter().map(|it| format!("offset {} {}", it.offset, it.text)));
     Some(format!(
         "has records in {TOPIC} to review ({} of {} listed): {}; to acknowledge them, run `vltava configs alter \
-         --cluster --add-config {}={next}`{}",
+         --cluster --add-config {}={next}`",
         listed.len(),
         warnings.len(),
         texts.join("; "),
         SCHEMA_REGISTRY_WARN_FROM_OFFSET.name(),
-        finalization_hint(state)
     ))
 }
 
@@ -166,15 +164,10 @@ fn unenforced_validation(state: &BrokerState) -> Option<String> {
     let (scope, _) = configs.next()?;
     Some(format!(
         "does not enforce validateFields for {:?} (scopes with this warning: {}), because it was stored while it had \
-         no effect: set it again with `vltava schemas config SCOPE --validate-fields true`{}",
+         no effect: set it again with `vltava schemas config SCOPE --validate-fields true`",
         if scope.as_str().is_empty() { ":.:" } else { scope.as_str() },
         configs.count() + 1,
-        finalization_hint(state)
     ))
-}
-
-fn finalization_hint(state: &BrokerState) -> &'static str {
-    if state.image().level() < Level::SCHEMA_GOVERNANCE { " after `vltava upgrade finalize`" } else { "" }
 }
 
 fn low_size_limit(state: &BrokerState) -> Option<String> {

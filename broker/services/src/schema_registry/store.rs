@@ -12,10 +12,10 @@ use vltava_broker_core::requests::schema_log::{self, Freshness, READ_TIMEOUT, Sc
 use vltava_broker_core::retry::Retry;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::schema_registry::TOPIC;
-use vltava_model::{ErrorClass, ErrorCode, Level, Refusal};
+use vltava_model::{ErrorClass, ErrorCode, Refusal};
 use vltava_node::outage::Outage;
 use vltava_proto::v1::{WriteSchemasRequest, WriteSchemasResponse};
-use vltava_registry::{Error, ErrorCode as RestCode, Registry, Store, StorePolicy};
+use vltava_registry::{Error, ErrorCode as RestCode, Registry, Store};
 
 use super::topic::{self, Takeover};
 use super::writer::{Change, Job, Outcome};
@@ -143,12 +143,9 @@ impl TopicStore {
 
 #[async_trait]
 impl Store for TopicStore {
-    fn policy(&self) -> StorePolicy {
-        StorePolicy {
-            // A value that only a later release understands must not grant access.
-            is_alter_required: topic::registry_config(&self.state).map_or(true, |it| it.is_alter_required),
-            has_field_validation: self.state.image().level() >= Level::SCHEMA_GOVERNANCE,
-        }
+    fn is_alter_required(&self) -> bool {
+        // A value that only a later release understands must not grant access.
+        topic::registry_config(&self.state).map_or(true, |it| it.is_alter_required)
     }
 
     fn local(&self) -> Option<Arc<Registry>> {

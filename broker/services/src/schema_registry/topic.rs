@@ -8,7 +8,7 @@ use vltava_metadata::LeaderRecovery;
 use vltava_model::configs::table::SCHEMA_REGISTRY_OWNER;
 use vltava_model::configs::{ConfigError, RegistryConfig};
 use vltava_model::schema_registry::TOPIC;
-use vltava_model::{ErrorCode, Level, Refusal, TopicId};
+use vltava_model::{ErrorCode, Refusal, TopicId};
 use vltava_proto::v1::{AlterConfigsRequest, ConfigResource, ConfigTarget};
 
 use crate::coordinators::topic::{InternalTopic, MESSAGE_MAX, TopicSpec};
@@ -48,9 +48,6 @@ pub fn read_only(why: &str) -> Refusal {
 pub fn check_writable(state: &BrokerState) -> Result<(), Refusal> {
     let image = state.image();
     state.check_metadata(&image)?;
-    if image.level() < Level::SCHEMA_REGISTRY {
-        return Err(read_only("until the upgrade is finalized: run `vltava upgrade finalize`"));
-    }
     if image.topic_named(TOPIC).is_some_and(|topic| image.mirrors().is_read_only(topic.id)) {
         return Err(read_only(
             "while its topic is mirrored: make the change at the source, or run `vltava mirror promote`",

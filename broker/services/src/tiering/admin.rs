@@ -9,7 +9,7 @@ use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::{PartitionImage, TopicImage};
 use vltava_model::tier::TierAdoption;
-use vltava_model::{ErrorCode, Level, NodeId, PartitionIndex, Refusal, StoreId, TopicPartition};
+use vltava_model::{ErrorCode, NodeId, PartitionIndex, Refusal, StoreId, TopicPartition};
 use vltava_proto::v1::{
     AdoptStoreRequest, CheckStoreRequest, RecoverPartitionsRequest, StoreFinding, StoreReport,
 };
@@ -80,7 +80,6 @@ pub async fn adopt(
 ) -> Result<StoreReport, Refusal> {
     let inspection = StoreInspection::begin(state, caller, Operation::Alter).await?;
     let StoreInspection { remote, survey, .. } = &inspection;
-    inspection.check_level()?;
     let identity = inspection.identity_finding().await?;
     inspection.check_target(&request.url)?;
     if identity.is_some() {
@@ -118,7 +117,6 @@ pub async fn recover(
 ) -> Result<StoreReport, Refusal> {
     let inspection = StoreInspection::begin(state, caller, Operation::Alter).await?;
     let StoreInspection { remote, survey, .. } = &inspection;
-    inspection.check_level()?;
     let Some(topic) = survey.image.topic_named(&request.topic) else {
         return Err(Refusal::new(
             ErrorCode::UnknownTopicOrPartition,
@@ -226,15 +224,6 @@ impl<'a> StoreInspection<'a> {
             survey: Survey::new(state, remote, SurveyDepth::Segments),
             _permit: permit,
         })
-    }
-
-    fn check_level(&self) -> Result<(), Refusal> {
-        if self.survey.image.level() < Level::STORE_IDENTITY {
-            return Err(invalid(
-                "the cluster records its store only after `vltava upgrade finalize`: run that first",
-            ));
-        }
-        Ok(())
     }
 
     async fn peer_stores(&self) -> Result<Vec<PeerStore>, Refusal> {

@@ -1,5 +1,5 @@
 //! Records the configured store as the cluster's own without an operator. That happens once: when a cluster first has a
-//! store, or when an upgrade from release 0.3.0 is finalized. Every broker tries, and the controller accepts the first.
+//! store, or when the data of release 0.3.0 is upgraded. Every broker tries, and the controller accepts the first.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

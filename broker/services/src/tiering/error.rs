@@ -45,10 +45,7 @@ pub enum IdentityMismatch {
         "the store lacks this cluster's identity: it is empty, not mounted, partly copied, or at another address"
     )]
     Missing,
-    #[error(
-        "the store has no tiered topics, although this broker has moved records there: it is empty, not mounted, or at another address"
-    )]
-    Empty,
+
     #[error(
         "the store's identity is not the one that this cluster recorded: it is an abandoned copy, another copy of the \
          cluster adopted it, or the brokers use different stores (a directory has to be shared)"
@@ -56,21 +53,16 @@ pub enum IdentityMismatch {
     Foreign,
     #[error("the store holds the data of an earlier cluster with the same cluster.id")]
     EarlierCluster,
-    #[error(
-        "this cluster has used the store after an upgrade, and was then rolled back to a copy from before that"
-    )]
-    LaterLevel,
 }
 
 impl IdentityMismatch {
     const fn remedy(self) -> &'static str {
         match self {
-            Self::Missing | Self::Empty | Self::Foreign => REMEDY,
+            Self::Missing | Self::Foreign => REMEDY,
             Self::EarlierCluster => {
                 "Point remote.log.storage.url at another prefix or directory, and restart the brokers. `vltava backup \
                  restore --from` still reads the earlier cluster's data"
             }
-            Self::LaterLevel => "Run `vltava upgrade finalize`, then `vltava store check`",
         }
     }
 }

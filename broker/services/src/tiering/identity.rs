@@ -8,11 +8,11 @@ use tokio::time::Instant;
 use vltava_broker_core::remote_store::{ExpectedStore, IdentityVerdict, RemoteStore};
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::Image;
+use vltava_model::StoreId;
 use vltava_model::seeded::{SeededBug, seeded};
-use vltava_model::{Level, StoreId};
 use vltava_remote_log::history::HistoryMismatch;
 use vltava_remote_log::layout::LogFolder;
-use vltava_remote_log::{StoreError, identity, layout};
+use vltava_remote_log::{StoreError, identity};
 
 use super::claim;
 use super::error::{IdentityMismatch, TieringError};
@@ -25,11 +25,7 @@ const RECHECK_INTERVAL_MIN: Duration = Duration::from_secs(1);
 const CLAIM_PAUSE_FACTOR: u32 = 20;
 
 fn expected(image: &Image) -> ExpectedStore {
-    match image.tiers().store_id() {
-        Some(id) => ExpectedStore::Recorded(id),
-        None if image.level() < Level::STORE_IDENTITY => ExpectedStore::BeforeFinalize,
-        None => ExpectedStore::Unclaimed,
-    }
+    image.tiers().store_id().map_or(ExpectedStore::Unclaimed, ExpectedStore::Recorded)
 }
 
 /// Runs for as long as the broker does.
@@ -68,7 +64,7 @@ async fn monitor(
                 Ok(()) => return,
                 failed => failed,
             },
-            _ => verify(state, remote).await,
+            ExpectedStore::Recorded(_) => verify(state, remote).await,
         };
         publish(remote, expected, result.as_ref().err());
         match result {
@@ -131,20 +127,6 @@ pub(super) async fn find_mismatch(
         (ExpectedStore::Unclaimed, _) => claim::is_of_earlier_cluster(state, remote, found.is_some())
             .await?
             .then_some(IdentityMismatch::EarlierCluster),
-        (ExpectedStore::BeforeFinalize, Some(_)) => Some(IdentityMismatch::LaterLevel),
-        (ExpectedStore::BeforeFinalize, None) => {
-            let is_empty = has_remote_records(state)
-                && remote.store.folders(&layout::topics(state.cluster_id())).await?.is_empty();
-            is_empty.then_some(IdentityMismatch::Empty)
-        }
-    })
-}
-
-/// Whether some local replica starts at an offset that only uploads can explain.
-fn has_remote_records(state: &BrokerState) -> bool {
-    state.partitions().values().any(|handle| {
-        let tier = handle.shared().tier();
-        tier.is_enabled() && handle.shared().local_log_start() > tier.untiered_below()
     })
 }
 

@@ -12,7 +12,7 @@ use vltava_metadata::{Image, PartitionImage, RecordedStore, RecordedTier};
 use vltava_model::configs::Tiering;
 use vltava_model::tier::{ManifestVersion, TierAdoption, TierProgress};
 use vltava_model::{
-    ClusterId, ErrorCode, Level, MetadataOffset, NodeId, Offset, Refusal, StoreId, TopicId, TopicPartition,
+    ClusterId, ErrorCode, MetadataOffset, NodeId, Offset, Refusal, StoreId, TopicId, TopicPartition,
 };
 use vltava_proto::v1::controller_client::ControllerClient;
 use vltava_proto::v1::{LocalTier, RecordStoreRequest, TierChange};
@@ -214,10 +214,7 @@ impl<'a> Survey<'a> {
     pub fn change(&self, surveyed: &SurveyedPartition, adoption: Option<TierAdoption>) -> TierChange {
         let partition = surveyed.partition;
         let progress = TierProgress { manifest: surveyed.found, adoption };
-        let accepted = surveyed
-            .difference
-            .as_ref()
-            .filter(|_| adoption.is_some() && self.image.level() >= Level::TIER_LOSSES);
+        let accepted = surveyed.difference.as_ref().filter(|_| adoption.is_some());
         let lost_below = accepted.map_or(Offset::ZERO, |difference| difference.plan.lost_below());
         TierChange {
             tier: Some(RecordedTier { partition, progress, lost_below }.to_record()),

@@ -1,7 +1,7 @@
 //! Verifies with the transaction coordinator that partitions are part of a producer's transaction, before its
 //! first batches are appended: see [`requests::membership`](vltava_broker_core::requests::membership).
 
-use vltava_broker_core::requests::membership::{Membership, check_level, log_end};
+use vltava_broker_core::requests::membership::{Membership, check_metadata, log_end};
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
 use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_broker_core::state::verified_partitions::LogEnd;
@@ -30,7 +30,7 @@ pub async fn admit(
 ) -> Result<Vec<Membership>, Refusal> {
     authorise(caller, Operation::Write, &Resource::TransactionalId(id.as_str()))?;
     let state = &coordinators.state;
-    check_level(state)?;
+    check_metadata(state)?;
     let verified = &state.verified_partitions;
     let mut memberships = vec![Membership::NotLeader; partitions.len()];
     let mut remaining: Vec<usize> = (0..partitions.len()).collect();

@@ -59,7 +59,7 @@ pub async fn commit(
 ) -> Result<Vec<Result<(), ErrorCode>>, Refusal> {
     let state = &coordinators.state;
     authorise(caller, Operation::Write, &Resource::TransactionalId(transaction.id.as_str()))?;
-    membership::check_level(state)?;
+    membership::check_metadata(state)?;
     let queue = groups::queue(&coordinators.groups, caller, Operation::Read, group)?;
     if commit.offsets.is_empty() {
         // The caller may read none of the topics: its transaction stays as it is.

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use vltava_coordinator::Token;
 use vltava_coordinator::transactions::{Context, Output, Producer, Settings, Transactions};
-use vltava_model::{ErrorCode, Level, Refusal, Time};
+use vltava_model::{ErrorCode, Refusal, Time};
 
 use super::deleted_topics::TransactionTimes;
 use super::job::{Announcement, Job, Turn};
@@ -202,11 +202,6 @@ impl Host for TransactionHost {
             // Clients that needed one will retry.
             let state = state.clone();
             tokio::spawn(async move { state.producer_ids.refill().await });
-        }
-        if state.image().level() < Level::TRANSACTION_RETRIES {
-            for record in output.records.values_mut().flatten() {
-                record.retries = record.implied_retries();
-            }
         }
         let records =
             output.records.iter().map(|(id, record)| records::encode(id, record.as_ref())).collect();

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use vltava_broker_core::peers::Route;
 pub use vltava_broker_core::requests::markers::MarkerSpec;
 use vltava_broker_core::requests::markers::{self, MarkerTarget};
-use vltava_broker_core::requests::membership::check_level;
+use vltava_broker_core::requests::membership::check_metadata;
 use vltava_broker_core::state::BrokerState;
 use vltava_commitlog::log::EpochRule;
 use vltava_coordinator::transactions::{Marker, Outcome, Version};
@@ -22,7 +22,7 @@ use vltava_metadata::Image;
 use vltava_model::batch::{EndMarker, TransactionResult};
 use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Refusal, TopicPartition};
-use vltava_proto::v1::{EndTransactionRequest, EndTransactionResponse};
+use vltava_proto::v1::EndTransactionResponse;
 
 use super::deleted_topics::{Recipient, TransactionTimes, former_recipients};
 use super::{TransactionCoordinators, group_offsets, marker_messages};
@@ -226,7 +226,7 @@ pub async fn end(
     timeout: Duration,
 ) -> Result<(), Refusal> {
     let state = &coordinators.state;
-    check_level(state)?;
+    check_metadata(state)?;
     if OFFSETS.find(&state.image()).is_some_and(|topic| topic.id == target.partition.topic) {
         return group_offsets::end(coordinators, target, end, timeout).await;
     }
@@ -265,10 +265,8 @@ async fn end_remote(
     partitions: &[MarkerTarget],
 ) -> Vec<Result<(), ErrorCode>> {
     let request = marker_messages::encode(end, partitions);
-    let call = async |route: Route, relay_to: Option<u32>| {
-        route.transaction_peer().end_transaction(EndTransactionRequest { relay_to, ..request }).await
-    };
-    match state.peers.request_with_relay_field(leader, RESPONSE_TIMEOUT, call).await {
+    let call = async |route: Route| route.transaction_peer().end_transaction(request).await;
+    match state.peers.request(leader, RESPONSE_TIMEOUT, call).await {
         Ok(EndTransactionResponse { error_codes }) if error_codes.len() == partitions.len() => {
             error_codes.into_iter().map(marker_messages::read_code).collect()
         }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
 use vltava_broker_core::peers::Route;
-use vltava_broker_core::requests::membership::check_level;
+use vltava_broker_core::requests::membership::check_metadata;
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, may, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::transactions::{
@@ -43,7 +43,7 @@ pub async fn coordinator(
     id: &TransactionalId,
 ) -> Result<NodeId, Refusal> {
     authorise(caller, Operation::Describe, &Resource::TransactionalId(id.as_str()))?;
-    check_level(state)?;
+    check_metadata(state)?;
     TOPIC.ensure(state).await.map_err(|refusal| {
         if let Some(left_out) = client_log::admit(caller.host) {
             tracing::warn!(
@@ -84,7 +84,7 @@ async fn send<T>(
     (job, response): (Job, oneshot::Receiver<Result<T, ErrorCode>>),
 ) -> Result<T, Refusal> {
     let state = &coordinators.state;
-    check_level(state)?;
+    check_metadata(state)?;
     let partition = TOPIC.partition(&state.image(), id.as_str());
     let queue: Option<mpsc::Sender<_>> =
         partition.and_then(|partition| coordinators.hosts.of(partition.partition));
@@ -335,10 +335,8 @@ pub async fn join(
         relay_to: None,
         consumed_topics,
     };
-    let call = async |route: Route, relay_to: Option<u32>| {
-        route.transaction_peer().join_transaction(JoinTransactionRequest { relay_to, ..request }).await
-    };
-    state.peers.request_with_relay_field(coordinator, RESPONSE_TIMEOUT, call).await.map(drop)
+    let call = async |route: Route| route.transaction_peer().join_transaction(request).await;
+    state.peers.request(coordinator, RESPONSE_TIMEOUT, call).await.map(drop)
 }
 
 pub(super) fn named_partition(key: OffsetKey) -> NamedPartition {

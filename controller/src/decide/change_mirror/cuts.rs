@@ -1,7 +1,7 @@
 //! Records the truncation of a former primary's logs, in the entry that makes the topic follow.
 
 use vltava_metadata::{LogCut, LogCuts, TopicImage};
-use vltava_model::{ErrorCode, Level};
+use vltava_model::ErrorCode;
 use vltava_proto::v1::{MirrorState, MirrorTransition};
 
 use super::{forbidden, invalid};
@@ -20,11 +20,6 @@ pub(super) fn after(
     let earlier = before.map(|before| before.cuts.clone()).unwrap_or_default();
     if transition.cuts.is_empty() {
         return Ok(earlier);
-    }
-    if view.image.level() < Level::LOG_CUTS {
-        let what =
-            format!("truncation needs feature level {}: run `vltava upgrade finalize`", Level::LOG_CUTS);
-        return Err(Refusal::new(ErrorCode::UnsupportedVersion, what));
     }
     if transition.state() != MirrorState::Following
         || !transition.cuts.is_sorted_by(|one, next| one.partition < next.partition)

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use vltava_metadata::{Mirror, MirroredTopic, TopicImage, record};
-use vltava_model::{ErrorCode, LeaderEpoch, Level, MirrorState, TopicId};
+use vltava_model::{ErrorCode, LeaderEpoch, MirrorState, TopicId};
 use vltava_proto::v1::{
     self, CreatePartitionsRequest, CreatedTopic, MirroredTopicRecord, NewMirroredTopic, NewTopic,
 };
@@ -68,7 +68,7 @@ fn create_one(
         source_topic_id: request.source_topic_id.clone(),
         former_topic_ids: request.former_topic_ids.iter().take(FORMER_IDS_MAX).cloned().collect(),
         version: next_version(view),
-        created_ms: view.wall_ms.filter(|_| view.image.level() >= Level::COPY_AGES),
+        created_ms: view.wall_ms,
         ..MirroredTopicRecord::default()
     });
     creation.records.push(record::mirrored_topic(&mirrored.map_err(invalid)?));

@@ -2,7 +2,7 @@
 
 use vltava_metadata::{Mirror, record};
 use vltava_model::configs::ConfigScope;
-use vltava_model::{ClusterId, ErrorCode, Level, topic_name};
+use vltava_model::{ClusterId, ErrorCode, topic_name};
 use vltava_proto::v1::{MetadataRecord, MirrorRecord};
 
 use super::{forbidden, invalid};
@@ -67,18 +67,8 @@ fn check(view: &View, mirror: &Mirror) -> Result<(), Refusal> {
     if mirror.deleted_topics.len() > DELETED_TOPICS_MAX {
         return Err(invalid(format!("a mirror can exclude at most {DELETED_TOPICS_MAX} deleted topics")));
     }
-    if mirror.is_pruning_groups && view.image.level() < Level::MIRRORED_GROUPS {
-        return Err(invalid("--prune-groups needs feature level 5: finalize the upgrade first"));
-    }
     if mirror.rate_bytes_per_second == Some(0) {
         return Err(invalid("the rate must be above 0: to stop copying, use `vltava mirror pause`"));
-    }
-    let names_topics =
-        !mirror.deleted_copies.is_empty() || mirror.configs.keys().any(|key| key.contains(':'));
-    if names_topics && view.image.level() < Level::MIRROR_TOPIC_SETTINGS {
-        let what =
-            "an override can't name topics until the upgrade is finalized: run `vltava upgrade finalize`";
-        return Err(forbidden(what.to_owned()));
     }
     for (key, value) in &mirror.configs {
         let name = key.rsplit(':').next().unwrap_or(key);

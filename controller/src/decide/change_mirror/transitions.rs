@@ -231,11 +231,6 @@ pub(super) fn record_missed_tombstones(
     mirror: &Mirror,
     topic_id: &[u8],
 ) -> Result<Vec<MetadataRecord>, Refusal> {
-    if view.image.level() < Level::MIRROR_LOSSES {
-        let what =
-            format!("this needs feature level {}: run `vltava upgrade finalize`", Level::MIRROR_LOSSES);
-        return Err(Refusal::new(ErrorCode::UnsupportedVersion, what));
-    }
     let before = find_state(view, mirror, find_topic(view, topic_id)?)?;
     let after = MirroredTopic { may_lack_tombstones: true, ..before.clone() };
     Ok(if after == *before { Vec::new() } else { vec![record::mirrored_topic(&after)] })

@@ -84,7 +84,7 @@ fn acls_without_effect_are_accepted_and_malformed_ones_refused() {
         assert!(cluster.image.access().acls().any(|acl| acl_to_proto(acl) == legal), "{legal:?}");
     }
     let everything = vec![AclFilter { host: Some("db1.example.com".into()), ..AclFilter::default() }];
-    assert_eq!(delete(&mut cluster, &everything, false), [[by_name.clone()]]);
+    assert_eq!(delete(&mut cluster, &everything, false), [[by_name]]);
     for illegal in [
         on(On::Topic, "", Do::Read),
         on(On::Topic, &"t".repeat(2_000), Do::Read),
@@ -93,8 +93,6 @@ fn acls_without_effect_are_accepted_and_malformed_ones_refused() {
     ] {
         assert_eq!(create(&mut cluster, std::slice::from_ref(&illegal)), ["INVALID_REQUEST"], "{illegal:?}");
     }
-    let before = Level::new(Level::ACL_HOST_NAMES.get() - 1).unwrap();
-    assert_eq!(create(&mut Cluster::at(before), &[by_name, good]), ["INVALID_REQUEST", "NONE"]);
 }
 
 #[test]
@@ -244,34 +242,18 @@ fn quotas_are_changed_all_or_none() {
 }
 
 #[test]
-fn nothing_about_access_is_decided_before_the_upgrade_is_final() {
-    let cluster = Cluster::at(Level::FIRST);
-    let view = cluster.view();
-    for refused in [
-        create_acls::decide(&view, &CreateAclsRequest::default()).map(drop),
-        alter_users::decide(&view, &AlterUsersRequest::default()).map(drop),
-        alter_quotas::decide(&view, &AlterQuotasRequest::default()).map(drop),
-    ] {
-        let refusal = refused.unwrap_err();
-        assert_eq!(refusal.code, ErrorCode::UnsupportedVersion);
-        assert!(refusal.message.contains("vltava upgrade finalize"), "{refusal}");
-    }
-}
-
-#[test]
-fn a_new_cluster_gets_its_first_user_if_its_level_supports_users() {
+fn a_new_cluster_gets_its_first_user() {
     let (_, credential) =
         vltava_metadata::access::credential_from_proto(&password("admin", ScramMechanism::Sha512)).unwrap();
     let user = FirstUser { name: "admin".into(), credentials: vec![credential] };
     assert_eq!(user.check(), Ok(()));
     assert!(FirstUser { name: "ANONYMOUS".into(), ..user.clone() }.check().is_err());
-    for (level, users) in [(Level::FIRST, 0), (Level::ACCESS_CONTROL, 1)] {
-        let mut cluster = Cluster::new();
-        cluster.image = vltava_metadata::Image::empty();
-        let first = bootstrap::decide(&cluster.view(), CLUSTER, level, Some(&user)).unwrap();
-        assert_eq!(entries(first.records.clone()).len(), 1, "a cluster without its user would never get one");
-        cluster.commit(first);
-        assert_eq!(cluster.image.access().user_count(), users);
-        assert_eq!(cluster.image.access().login_secret().is_some(), users > 0);
-    }
+
+    let mut cluster = Cluster::new();
+    cluster.image = vltava_metadata::Image::empty();
+    let first = bootstrap::decide(&cluster.view(), CLUSTER, Level::LOWEST, Some(&user)).unwrap();
+    assert_eq!(entries(first.records.clone()).len(), 1, "a cluster without its user would never get one");
+    cluster.commit(first);
+    assert_eq!(cluster.image.access().user_count(), 1);
+    assert!(cluster.image.access().login_secret().is_some());
 }

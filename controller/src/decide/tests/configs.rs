@@ -1,11 +1,10 @@
 //! Configs and their consequences.
 
 use vltava_metadata::ConfigTarget;
-use vltava_model::{ErrorCode, Level};
+use vltava_model::ErrorCode;
 use vltava_proto::v1::metadata_record::Record;
 use vltava_proto::v1::{
     AlterConfigsRequest, ConfigResource, ConfigTarget as ProtoTarget, CreateInternalTopicRequest,
-    CreateTopicsRequest, NewTopic,
 };
 
 use super::cluster::*;
@@ -135,37 +134,9 @@ fn inconsistent_configs_are_refused_whichever_is_changed() {
 }
 
 #[test]
-fn a_compression_that_release_0_1_0_does_not_know_waits_until_the_upgrade_is_final() {
-    let name = "compression.type";
-    for (level, expected) in [(Level::FIRST, Some(ErrorCode::InvalidConfig)), (Level::COMPRESSION, None)] {
-        let mut cluster = Cluster::at(level);
-        cluster.start(1, 1);
-        cluster.topic("t", &[&[1]], &[(name, "producer")]);
-        for alter in [
-            request(ConfigResource::Topic, "t", &[(name, "zstd")], &[]),
-            request(ConfigResource::Cluster, "", &[(name, "zstd")], &[]),
-        ] {
-            let refused = alter_configs::decide(&cluster.view(), &alter).err().map(|refusal| refusal.code);
-            assert_eq!(refused, expected, "{level}");
-        }
-        let topic = NewTopic {
-            name: "u".into(),
-            configs: [(name.to_owned(), "zstd".to_owned())].into(),
-            ..NewTopic::default()
-        };
-        let create = CreateTopicsRequest { topics: vec![topic], validate_only: false, topic_ids: Vec::new() };
-        let created = create_topics::decide(&cluster.view(), &create).unwrap().response;
-        assert_eq!(created.topics[0].error.is_some(), expected.is_some(), "{level}");
-    }
-}
-
-#[test]
-fn groups_have_configs_of_their_own_once_the_upgrade_is_final() {
+fn groups_have_configs_of_their_own() {
     let set = |name: &str| request(ConfigResource::Group, "billing", &[(name, "50000")], &[]);
-    assert_eq!(
-        code(&Cluster::at(Level::FIRST), &set("consumer.session.timeout.ms")),
-        ErrorCode::UnsupportedVersion
-    );
+
     let mut cluster = Cluster::new();
     assert_eq!(code(&cluster, &set("retention.ms")), ErrorCode::InvalidConfig);
     for id in ["", &"g".repeat(1 << 15)] {
@@ -178,10 +149,9 @@ fn groups_have_configs_of_their_own_once_the_upgrade_is_final() {
 }
 
 #[test]
-fn subscriptions_to_client_metrics_need_their_level_and_are_limited() {
+fn subscriptions_to_client_metrics_are_limited() {
     let subscribe = |name: &str| request(ConfigResource::ClientMetrics, name, &[("metrics", "*")], &[]);
-    assert_eq!(code(&Cluster::at(Level::MIRRORS), &subscribe("all")), ErrorCode::UnsupportedVersion);
-    let mut cluster = Cluster::at(Level::CLIENT_METRICS);
+    let mut cluster = Cluster::new();
     for name in ["", "a\nb", &"s".repeat(256)] {
         assert_eq!(code(&cluster, &subscribe(name)), ErrorCode::InvalidRequest);
     }
@@ -191,108 +161,6 @@ fn subscriptions_to_client_metrics_need_their_level_and_are_limited() {
     }
     assert_eq!(code(&cluster, &subscribe("more")), ErrorCode::InvalidConfig);
     assert!(alter_configs::decide(&cluster.view(), &subscribe("7")).is_ok());
-}
-
-#[test]
-fn logs_are_compacted_only_where_every_node_can_read_them() {
-    for (level, expected) in [(Level::FIRST, Some(ErrorCode::InvalidConfig)), (Level::COMPACTION, None)] {
-        let mut cluster = Cluster::at(level);
-        cluster.start(1, 1);
-        cluster.topic("t", &[&[1]], &[("cleanup.policy", "delete")]);
-        for (resource, on, name, value) in [
-            (ConfigResource::Topic, "t", "cleanup.policy", "compact"),
-            (ConfigResource::Topic, "t", "cleanup.policy", "delete,compact"),
-            (ConfigResource::Topic, "t", "min.cleanable.dirty.ratio", "0.1"),
-            (ConfigResource::Cluster, "", "log.cleanup.policy", "compact"),
-        ] {
-            let alter = request(resource, on, &[(name, value)], &[]);
-            let refused = alter_configs::decide(&cluster.view(), &alter).err();
-            assert_eq!(refused.as_ref().map(|refusal| refusal.code), expected, "{level}, {name}");
-            assert!(refused.is_none_or(|refusal| refusal.message.contains("vltava upgrade finalize")));
-        }
-    }
-}
-
-#[test]
-fn brokers_can_be_cordoned_only_from_that_feature_level() {
-    for (level, expected) in [(Level::FIRST, Some(ErrorCode::InvalidConfig)), (Level::CORDONED_BROKERS, None)]
-    {
-        let mut cluster = Cluster::at(level);
-        cluster.start(1, 1);
-        let refused = alter_configs::decide(&cluster.view(), &cordon(1, true)).err();
-        assert_eq!(refused.as_ref().map(|refusal| refusal.code), expected, "{level}");
-        assert!(refused.is_none_or(|refusal| refusal.message.contains("vltava upgrade finalize")));
-        alter_configs::decide(&cluster.view(), &cordon(1, false)).unwrap();
-    }
-}
-
-#[test]
-fn retention_until_consumed_needs_its_feature_level() {
-    for (level, expected) in
-        [(Level::FIRST, Some(ErrorCode::InvalidConfig)), (Level::RETENTION_UNTIL_CONSUMED, None)]
-    {
-        let mut cluster = Cluster::at(level);
-        cluster.start(1, 1);
-        cluster.topic("t", &[&[1]], &[]);
-        for (resource, on, name) in [
-            (ConfigResource::Topic, "t", "retention.until.consumed"),
-            (ConfigResource::Cluster, "", "log.retention.until.consumed"),
-        ] {
-            let alter = request(resource, on, &[(name, "billing,audit")], &[]);
-            let refused = alter_configs::decide(&cluster.view(), &alter).err();
-            assert_eq!(refused.as_ref().map(|refusal| refusal.code), expected, "{level}, {name}");
-            assert!(refused.is_none_or(|refusal| refusal.message.contains("vltava upgrade finalize")));
-        }
-    }
-}
-
-#[test]
-fn what_earlier_releases_can_not_read_waits_until_the_upgrade_is_final() {
-    let before = Level::new(Level::DELETE_PROTECTION.get() - 1).unwrap();
-    for (level, expected) in [(before, Some(ErrorCode::InvalidConfig)), (Level::DELETE_PROTECTION, None)] {
-        let mut cluster = Cluster::at(level);
-        cluster.start(1, 1);
-        cluster.topic("t", &[&[1]], &[]);
-        for (name, value) in [
-            ("delete.protection", "true"),
-            ("max.message.bytes", "104857601"),
-            ("deliver.to", "u"),
-            ("remote.storage.enable", "true"),
-        ] {
-            let alter = request(ConfigResource::Topic, "t", &[(name, value)], &[]);
-            let refused = alter_configs::decide(&cluster.view(), &alter).err();
-            assert_eq!(refused.as_ref().map(|refusal| refusal.code), expected, "{level}, {name}");
-            assert!(refused.is_none_or(|refusal| refusal.message.contains("vltava upgrade finalize")));
-        }
-        let known = [
-            ("delete.protection", "false"),
-            ("max.message.bytes", "104857600"),
-            ("segment.jitter.ms", "5"),
-            ("remote.storage.enable", "False"),
-        ];
-        alter_configs::decide(&cluster.view(), &request(ConfigResource::Topic, "t", &known, &[])).unwrap();
-    }
-}
-
-#[test]
-fn configs_of_level_4_are_refused_at_level_3() {
-    for (level, is_refused) in [(3, true), (4, false)] {
-        let mut cluster = Cluster::at(Level::new(level).unwrap());
-        cluster.start(1, 1);
-        cluster.topic("t", &[&[1]], &[]);
-        for alter in [
-            request(ConfigResource::Topic, "t", &[("unsafe.redrive.enable", "true")], &[]),
-            request(ConfigResource::Topic, "t", &[("unsafe.partition.growth.enable", "true")], &[]),
-            request(ConfigResource::Group, "g", &[("share.acquire.policy", "kafka")], &[]),
-            request(ConfigResource::Topic, "t", &[("leader.preferred.racks", "a")], &[]),
-            request(ConfigResource::Broker, "1", &[("drained.leave.isr", "true")], &[]),
-        ] {
-            let refused = alter_configs::decide(&cluster.view(), &alter).err();
-            assert_eq!(refused.is_some(), is_refused, "level {level}, {alter:?}: {refused:?}");
-            let message = refused.map(|refusal| refusal.message);
-            assert!(message.as_ref().is_none_or(|it| it.contains("vltava upgrade finalize")), "{message:?}");
-        }
-    }
 }
 
 /// Kafka's tools throttle replicas through topic configs, also on internal topics.
@@ -329,32 +197,6 @@ fn configs_that_could_lose_data_of_internal_topics_are_refused() {
         let refused = alter_configs::decide(&cluster.view(), &harmful).unwrap_err();
         assert_eq!(refused.code, ErrorCode::InvalidConfig);
         assert!(refused.message.contains("only segment.bytes, "), "{refused}");
-    }
-}
-
-#[test]
-fn a_ratio_with_an_exponent_needs_its_feature_level() {
-    for (level, is_accepted) in [(Level::MIRRORS, false), (Level::DYNAMIC_LIMITS, true)] {
-        let cluster = Cluster::at(level);
-        let alter =
-            request(ConfigResource::Cluster, "", &[("log.cleaner.min.cleanable.ratio", "1.0E-4")], &[]);
-        assert_eq!(alter_configs::decide(&cluster.view(), &alter).is_ok(), is_accepted, "{level}");
-    }
-}
-
-#[test]
-fn the_journal_age_is_recorded_only_when_every_node_knows_it() {
-    for (level, is_accepted) in [(Level::DYNAMIC_LIMITS, false), (Level::JOURNAL_AGE, true)] {
-        let alter = request(ConfigResource::Cluster, "", &[("log.journal.max.age.ms", "3600000")], &[]);
-        assert_eq!(alter_configs::decide(&Cluster::at(level).view(), &alter).is_ok(), is_accepted, "{level}");
-    }
-}
-
-#[test]
-fn a_group_config_without_an_effect_is_recorded_only_when_every_node_knows_it() {
-    for (level, is_accepted) in [(Level::DYNAMIC_LIMITS, false), (Level::IGNORED_GROUP_CONFIGS, true)] {
-        let alter = request(ConfigResource::Group, "workers", &[("share.assignment.interval.ms", "0")], &[]);
-        assert_eq!(alter_configs::decide(&Cluster::at(level).view(), &alter).is_ok(), is_accepted, "{level}");
     }
 }
 

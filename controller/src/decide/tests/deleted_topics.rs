@@ -1,7 +1,7 @@
 //! Topics that are deleted and kept, restored, and removed for good.
 
 use vltava_metadata::{ConfigTarget, Image};
-use vltava_model::{ErrorCode, Level, NodeId, TopicId};
+use vltava_model::{ErrorCode, NodeId, TopicId};
 use vltava_proto::v1::{
     AlterConfigsRequest, ConfigResource, ConfigTarget as ProtoTarget, CreateTopicsRequest,
     DeleteTopicsRequest, ExpireDeletedTopicsRequest, NamedPartition, NewTopic, PartitionReassignment,
@@ -138,12 +138,10 @@ fn a_purge_leaves_the_live_topic_of_the_name_alone() {
 }
 
 #[test]
-fn nothing_is_kept_on_request_without_retention_or_below_the_feature_level() {
-    let mut old = Cluster::at(Level::new(2).unwrap());
-    old.start(1, 1);
+fn nothing_is_kept_on_request_or_without_retention() {
     let mut disabled = Cluster::of(&[1]);
     disabled.set_cluster_config("deleted.topic.retention.ms", "0");
-    for (mut cluster, purge) in [(old, false), (disabled, false), (Cluster::of(&[1]), true)] {
+    for (mut cluster, purge) in [(disabled, false), (Cluster::of(&[1]), true)] {
         let id = cluster.topic("t", &[&[1]], &[]);
         assert_eq!(cluster.delete_with(&["t"], DeleteTopicsRequest { purge, ..Default::default() }), [false]);
         assert_eq!(cluster.image.stored_topic(id), None);

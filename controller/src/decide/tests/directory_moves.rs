@@ -1,7 +1,7 @@
 //! Commits of moves between log directories, including late and repeated ones.
 
 use vltava_metadata::{PartitionImage, record};
-use vltava_model::{DirectoryId, ErrorCode, Level, NodeId, TopicId};
+use vltava_model::{DirectoryId, ErrorCode, NodeId, TopicId};
 use vltava_proto::v1::{DirectoryAssignment, MoveDirectoriesRequest, MovedReplica};
 
 use super::cluster::{Cluster, directory, error_of};
@@ -12,8 +12,8 @@ fn id(number: u32) -> DirectoryId {
 }
 
 /// Broker 1 leads in the first of its two directories.
-fn cluster(level: Level) -> (Cluster, TopicId) {
-    let mut cluster = Cluster::at(level);
+fn cluster() -> (Cluster, TopicId) {
+    let mut cluster = Cluster::new();
     cluster.start(1, 0);
     cluster.start(2, 0);
     let topic = cluster.topic("t", &[&[1, 2]], &[("min.insync.replicas", "2")]);
@@ -45,7 +45,7 @@ fn a_current_request_changes_only_the_epochs_and_a_valid_directory() {
         for (source, target, error, recorded) in
             [(0, 1, "NONE", 1), (0, 2, "KAFKA_STORAGE_ERROR", 0), (1, 1, "INVALID_REQUEST", 0)]
         {
-            let (mut cluster, topic) = cluster(Level::HIGHEST);
+            let (mut cluster, topic) = cluster();
             if is_in_elr {
                 cluster.fence(1);
             }
@@ -63,7 +63,7 @@ fn a_current_request_changes_only_the_epochs_and_a_valid_directory() {
 
 #[test]
 fn a_late_request_changes_nothing() {
-    let (mut cluster, topic) = cluster(Level::HIGHEST);
+    let (mut cluster, topic) = cluster();
     let there = request(&cluster, topic, 0, 1);
     assert_eq!(send(&mut cluster, &there), "NONE");
     let back = request(&cluster, topic, 1, 0);
@@ -77,11 +77,9 @@ fn a_late_request_changes_nothing() {
 }
 
 #[test]
-fn a_low_level_and_a_repeated_partition_are_refused() {
-    for (level, code) in [(4, ErrorCode::UnsupportedVersion), (5, ErrorCode::InvalidRequest)] {
-        let (cluster, topic) = cluster(Level::new(level).unwrap());
-        let mut twice = request(&cluster, topic, 0, 1);
-        twice.replicas.extend_from_within(..);
-        assert_eq!(decide(&cluster.view(), &twice).err().unwrap().code, code);
-    }
+fn a_repeated_partition_is_refused() {
+    let (cluster, topic) = cluster();
+    let mut twice = request(&cluster, topic, 0, 1);
+    twice.replicas.extend_from_within(..);
+    assert_eq!(decide(&cluster.view(), &twice).err().unwrap().code, ErrorCode::InvalidRequest);
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use vltava_model::configs::ConfigScope;
-use vltava_model::{ErrorCode, Level, LevelRange, NodeId};
+use vltava_metadata::{Image, record};
+use vltava_model::{ErrorCode, Level, LevelRange, MetadataOffset, NodeId};
 use vltava_proto::v1::{
     AlterConfigsRequest, ConfigResource, ConfigTarget, CreateInternalTopicRequest, CreatePartitionsRequest,
     CreateTopicsRequest, DeleteTopicsRequest, FinalizeUpgradeRequest, FinalizeUpgradeResponse,
@@ -11,13 +11,14 @@ use vltava_proto::v1::{
 
 use super::cluster::*;
 use crate::decide::finalize_upgrade::ControllerLevels;
+use crate::decide::upgrade_data::DataUpgrade;
 use crate::decide::*;
 
 const OFFSETS: &str = "__consumer_offsets";
 
-/// A cluster that was made by release 0.1.0, whose brokers have these levels; one without any has no session.
+/// A cluster that was made by release 0.6.0, whose brokers have these levels; one without any has no session.
 fn upgraded(brokers: &[(u32, Option<LevelRange>)]) -> Cluster {
-    let mut cluster = Cluster::at(Level::FIRST);
+    let mut cluster = Cluster::at(Level::LOWEST);
     for (node, levels) in brokers {
         cluster.start(*node, 1);
         if let Some(levels) = levels {
@@ -49,7 +50,7 @@ fn the_level_rises_once_every_node_can_read_it() {
     let validated = finalize(&cluster, &controllers, true).unwrap();
     assert!(validated.records.is_empty());
     let Decision { response: found, .. } = validated;
-    assert_eq!((found.level, found.highest_level), (1, Level::HIGHEST.get()));
+    assert_eq!((found.level, found.highest_level), (6, Level::HIGHEST.get()));
     assert!(found.nodes.len() == 3 && found.nodes.iter().all(|node| node.problem.is_empty()), "{found:?}");
 
     let raised = finalize(&cluster, &controllers, false).unwrap();
@@ -63,11 +64,11 @@ fn the_level_rises_once_every_node_can_read_it() {
 #[test]
 fn an_old_or_unreachable_node_blocks_the_upgrade() {
     let new = Some(LevelRange::SUPPORTED);
-    let old = Some(LevelRange::OF_FIRST_RELEASE);
+    let old = LevelRange::new(Level::FIRST, Level::LOWEST);
     let highest = Level::HIGHEST;
     let release = Level::HIGHEST.release().unwrap();
     let too_old =
-        format!("broker 2: it reads feature levels up to 1, not {highest}: install release {release}");
+        format!("broker 2: it reads feature levels up to 6, not {highest}: install release {release}");
     for (broker, controller, why) in [
         (old, new, &*too_old),
         (None, new, "broker 2: it is not connected"),
@@ -90,11 +91,60 @@ fn an_old_or_unreachable_node_blocks_the_upgrade() {
 fn a_broker_that_cannot_read_the_level_does_not_join() {
     let mut old = registration(1, 1);
     old.levels = None;
-    assert!(register_broker::decide(&Cluster::at(Level::FIRST).view(), &old).is_ok());
+    assert!(register_broker::decide(&Cluster::at(Level::LOWEST).view(), &old).is_err());
+    old.levels = LevelRange::new(Level::FIRST, Level::LOWEST).map(Into::into);
+    assert!(register_broker::decide(&Cluster::at(Level::LOWEST).view(), &old).is_ok());
     let refused = register_broker::decide(&Cluster::new().view(), &old).unwrap_err();
     assert_eq!(refused.code, ErrorCode::UnsupportedVersion);
     let release = Level::HIGHEST.release().unwrap();
     assert!(refused.message.contains(&format!("install release {release} or later")), "{refused}");
+}
+
+/// Controller 1 activates on data of this level, with these brokers and other controllers.
+fn upgrade_data(
+    level: u32,
+    brokers: &[u32],
+    others: &[ControllerLevels],
+    upgrade: &DataUpgrade,
+) -> Result<(), String> {
+    let mut cluster = Cluster::at(Level::LOWEST);
+    for node in brokers {
+        cluster.start(*node, 1);
+    }
+    let mut records = vec![record::cluster(CLUSTER), record::level(Level::new(level).unwrap())];
+    records.extend(cluster.image.brokers().map(|broker| record::broker(broker)));
+    let old = Image::empty().replayed(MetadataOffset::ZERO, &records).unwrap();
+    let controllers = [&[voter(1, Some(LevelRange::SUPPORTED))], others].concat();
+    let raise = upgrade_data::decide(&old, upgrade, NodeId::new(1), &controllers)?;
+    assert_eq!(old.replayed(old.offset(), &[raise]).unwrap().level(), Level::LOWEST);
+    Ok(())
+}
+
+#[test]
+fn older_data_is_raised_without_consent_only_if_no_other_process_can_use_it() {
+    let silent = DataUpgrade::default();
+    let consenting = DataUpgrade { has_consent: true, ..silent.clone() };
+    let in_one_process = DataUpgrade { has_all_nodes: true, ..silent.clone() };
+    assert_eq!(upgrade_data(5, &[1], &[], &silent), Ok(()));
+    for (brokers, others) in [(&[1, 2][..], &[][..]), (&[1], &[voter(2, None)])] {
+        let refused = upgrade_data(5, brokers, others, &silent).unwrap_err();
+        assert!(refused.contains("upgrade finalize") && refused.contains("--upgrade-data"), "{refused}");
+        assert_eq!(upgrade_data(5, brokers, others, &consenting), Ok(()));
+        assert_eq!(upgrade_data(5, brokers, others, &in_one_process), Ok(()));
+    }
+    let running = [voter(2, Some(LevelRange::OF_FIRST_RELEASE))];
+    assert!(
+        upgrade_data(1, &[1], &running, &consenting).unwrap_err().contains("Controller 2 is still running")
+    );
+}
+
+#[test]
+fn a_variable_that_would_begin_to_delete_data_needs_consent() {
+    let leftover =
+        DataUpgrade { has_all_nodes: true, deleting_variables: vec!["log.retention.ms"], has_consent: false };
+    assert!(upgrade_data(2, &[1], &[], &leftover).unwrap_err().contains("log.retention.ms"));
+    assert_eq!(upgrade_data(3, &[1], &[], &leftover), Ok(()), "it applies already");
+    assert_eq!(upgrade_data(2, &[1], &[], &DataUpgrade { has_consent: true, ..leftover }), Ok(()));
 }
 
 fn create_request(cluster: &Cluster) -> CreateInternalTopicRequest {
@@ -127,8 +177,6 @@ fn brokers_create_internal_topics_on_demand() {
     assert_eq!(refused(&other, &cluster), ErrorCode::InvalidRequest);
     other.broker_epoch += 1;
     assert_eq!(refused(&other, &cluster), ErrorCode::StaleBrokerEpoch);
-    let before = upgraded(&[(1, None)]);
-    assert_eq!(refused(&create_request(&before), &before), ErrorCode::UnsupportedVersion);
 }
 
 #[test]
@@ -195,16 +243,4 @@ fn clients_do_not_touch_internal_topics() {
     };
     let altered = alter_configs::decide(&cluster.view(), &alter).unwrap_err();
     assert_eq!([grown.code, altered.code], [ErrorCode::InvalidTopicException, ErrorCode::InvalidConfig]);
-}
-
-#[test]
-fn the_schema_registrys_configs_need_their_level() {
-    for name in
-        ["confluent.key.schema.validation", "confluent.value.schema.validation", "schema.registry.owner"]
-    {
-        let check =
-            |level| alter_configs::check_value(&Cluster::at(level).view(), ConfigScope::Topic, name, "true");
-        assert!(check(Level::BACKUPS).unwrap_err().message.contains("upgrade finalize"), "{name}");
-        check(Level::SCHEMA_REGISTRY).unwrap();
-    }
 }

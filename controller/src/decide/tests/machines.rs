@@ -139,24 +139,20 @@ fn a_follower_that_is_ahead_deposes_only_a_leader_that_nobody_follows() {
 }
 
 #[test]
-fn unclean_epochs_and_missing_directories_are_recorded_only_from_their_level() {
-    for level in [Level::SELF_HEALING, Level::HIGHEST] {
-        let is_recorded = level >= Level::REVERT_DETECTION;
-        let (mut cluster, topic) = led_by_1_alone(level);
-        restart_on(&mut cluster, 2, 5, topic);
-        assert_eq!(cluster.partition(topic, 0).missing_directories.len(), usize::from(is_recorded));
-        cluster.unfence(3);
-        elect_uncleanly(&mut cluster);
-        let partition = cluster.partition(topic, 0);
-        assert_eq!(partition.leader, Some(NodeId::new(3)));
-        assert_eq!(partition.unclean_epoch, is_recorded.then_some(partition.leader_epoch));
-    }
+fn unclean_epochs_and_missing_directories_are_recorded() {
+    let (mut cluster, topic) = led_by_1_alone(Level::HIGHEST);
+    restart_on(&mut cluster, 2, 5, topic);
+    assert_eq!(cluster.partition(topic, 0).missing_directories.len(), 1);
+    cluster.unfence(3);
+    elect_uncleanly(&mut cluster);
+    let partition = cluster.partition(topic, 0);
+    assert_eq!(partition.leader, Some(NodeId::new(3)));
+    assert_eq!(partition.unclean_epoch, Some(partition.leader_epoch));
 }
 
 #[test]
 fn the_record_of_the_voters_progress_does_not_cause_another() {
     let at = |index| BTreeMap::from([1, 2].map(|node| (VoterId::new(node, node.into()), Some(index))));
-    assert!(record_evidence::voter_progress(&Cluster::at(Level::SELF_HEALING).image, &at(7)).is_none());
     let mut cluster = Cluster::new();
     let record = record_evidence::voter_progress(&cluster.image, &at(7)).unwrap();
     cluster.apply(&[record]);

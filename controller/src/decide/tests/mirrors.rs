@@ -2,7 +2,7 @@
 
 use vltava_metadata::{Image, MirroredTopic};
 use vltava_model::MirrorState::{self, *};
-use vltava_model::{ErrorCode, Level, NodeId, TopicId};
+use vltava_model::{ErrorCode, NodeId, TopicId};
 use vltava_proto::v1::change_mirror_request::Change;
 use vltava_proto::v1::{
     self, ChangeMirrorRequest, CreatePartitionsRequest, CreatedTopic, MirrorRecord, MirrorTransition,
@@ -71,11 +71,7 @@ fn following() -> (Cluster, TopicId) {
 }
 
 #[test]
-fn settings_need_the_level_a_plain_file_name_and_the_current_version() {
-    assert_eq!(
-        change(&mut Cluster::at(Level::BACKUPS), Change::Put(settings())),
-        Err(ErrorCode::UnsupportedVersion)
-    );
+fn settings_need_a_plain_file_name_and_the_current_version() {
     let (mut cluster, _) = following();
     let current = cluster.image.mirrors().get("old").unwrap().to_record();
     for (record, error) in [
@@ -243,16 +239,6 @@ fn a_late_attachment_does_not_stop_a_topic_that_follows() {
 }
 
 #[test]
-fn overrides_that_release_0_4_0_cannot_read_need_level_5() {
-    for (name, value) in [("orders:retention.ms", "1"), ("cleanup.policy", "")] {
-        let configs = vec![v1::KeptConfig { name: name.into(), value: value.into() }];
-        let put = Change::Put(MirrorRecord { configs, ..settings() });
-        assert!(change(&mut Cluster::at(Level::MIRRORS), put.clone()).is_err(), "{name}");
-        assert!(change(&mut Cluster::at(Level::MIRROR_TOPIC_SETTINGS), put).is_ok(), "{name}");
-    }
-}
-
-#[test]
 fn a_deleted_topic_is_excluded_and_comes_back_paused_or_as_an_ordinary_topic() {
     let (mut cluster, orders) = following();
     cluster.delete(&["orders"]);
@@ -319,12 +305,10 @@ fn a_cut_is_made_once_in_one_entry_with_its_epoch_and_outlives_the_mirror_state(
 }
 
 #[test]
-fn missed_tombstones_need_the_level_and_outlast_a_resume_and_a_failover() {
+fn missed_tombstones_outlast_a_resume_and_a_failover() {
     let (mut cluster, orders) = following();
     let report = Change::MissedTombstones(orders.to_wire());
-    let mut unfinalized = Cluster::at(Level::MIRRORS);
-    change(&mut unfinalized, Change::Put(settings())).unwrap();
-    assert_eq!(change(&mut unfinalized, report.clone()), Err(ErrorCode::UnsupportedVersion));
+
     change(&mut cluster, report).unwrap();
     for state in [Paused, Following, Stopped, Promoted, Stopped, Following] {
         let step = MirrorTransition {

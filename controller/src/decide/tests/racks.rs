@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use vltava_model::{ErrorCode, Level, NodeId};
+use vltava_model::{ErrorCode, NodeId};
 use vltava_proto::v1::metadata_record::Record;
 use vltava_proto::v1::{
     ConfigResource, CreateInternalTopicRequest, CreatePartitionsRequest, CreateTopicsRequest,
@@ -192,11 +192,7 @@ fn internal_topics_span_the_racks_when_they_are_created_and_when_they_grow() {
 }
 
 #[test]
-fn rack_configs_need_the_feature_level_and_valid_values() {
-    for config in [TWO_RACKS, ("leader.preferred.racks", "a")] {
-        let refusal = set(&mut Cluster::at(Level::BACKUPS), ConfigResource::Cluster, "", config).unwrap_err();
-        assert!(refusal.to_string().contains("upgrade finalize"), "{refusal}");
-    }
+fn preferred_racks_need_a_valid_list() {
     for list in ["a,,b", "a,a", ","] {
         assert!(
             set(&mut in_racks("ab"), ConfigResource::Cluster, "", ("leader.preferred.racks", list)).is_err()

@@ -1,7 +1,7 @@
 //! Partition reassignments. `1* -2 +3?` reads: 1 leads, 2 is being removed, 3 is new and not in sync yet.
 
 use vltava_metadata::PartitionImage;
-use vltava_model::{ErrorCode, Level, NodeId, PartitionIndex, TopicId};
+use vltava_model::{ErrorCode, NodeId, PartitionIndex, TopicId};
 use vltava_proto::v1::{
     CreateInternalTopicRequest, CreateTopicsRequest, DeleteTopicsRequest, ElectLeadersRequest, ElectionType,
     ListReassignmentsRequest, NamedPartition, NewTopic, PartitionReassignment, ReassignPartitionsRequest,
@@ -196,13 +196,11 @@ fn impossible_assignments_are_refused_with_the_reason() {
 }
 
 #[test]
-fn whole_requests_are_refused_at_the_first_level_and_beyond_the_limit() {
-    let mut cluster = Cluster::at(Level::FIRST);
+fn whole_requests_are_refused_beyond_the_limit() {
     let refused = |cluster: &Cluster, request: &ReassignPartitionsRequest| {
         reassign_partitions::decide(&cluster.view(), request).unwrap_err().code
     };
-    assert_eq!(refused(&cluster, &request("t", None)), ErrorCode::UnsupportedVersion);
-    cluster = Cluster::of(&[1, 2]);
+    let mut cluster = Cluster::of(&[1, 2]);
     cluster.settings.max_partitions_per_request = 1;
     let mut many = request("t", None);
     many.partitions.extend(request("u", None).partitions);

@@ -56,7 +56,7 @@ fn an_undeleted_topic_continues_above_the_topics_that_had_its_name_meanwhile() {
 
 #[test]
 fn nothing_is_remembered_while_a_rollback_is_possible() {
-    let mut cluster = Cluster::at(Level::REMOVED_TOPICS);
+    let mut cluster = Cluster::at(Level::LOWEST);
     cluster.start(1, 1);
     cluster.topic("t", &[&[1]], &[]);
     delete(&mut cluster, true);

@@ -48,7 +48,7 @@ fn reassign(cluster: &mut Cluster, topic: &str, target: Option<&[u32]>) {
 
 #[test]
 fn the_default_is_a_replica_on_each_of_up_to_three_brokers_at_every_level() {
-    for level in [Level::FIRST, Level::SELF_HEALING, Level::HIGHEST] {
+    for level in [Level::LOWEST, Level::HIGHEST] {
         let mut cluster = Cluster::at(level);
         for (node, expected) in [(1, 1), (2, 2), (3, 3), (4, 3)] {
             cluster.start(node, 1);
@@ -90,7 +90,7 @@ fn a_chosen_factor_and_a_topic_of_an_earlier_level_do_not_grow() {
     join(&mut cluster, 2);
     assert_eq!([requested, assigned, configured].map(|id| factors(&cluster, id)[0]), [1; 3]);
 
-    let mut cluster = Cluster::at(Level::REPLICATED_BY_DEFAULT);
+    let mut cluster = Cluster::at(Level::LOWEST);
     cluster.start(1, 1);
     let existing = create(&mut cluster, "existing", 0);
     cluster.apply(&[vltava_metadata::record::level(Level::REPLICA_GROWTH)]);

@@ -2,7 +2,7 @@
 
 use vltava_metadata::{Image, RecordedStore, RecordedTier, record};
 use vltava_model::tier::{ManifestVersion, TierAdoption, TierProgress};
-use vltava_model::{ErrorCode, LeaderEpoch, Level, Offset, PartitionIndex, StoreId, TopicId, TopicPartition};
+use vltava_model::{ErrorCode, LeaderEpoch, Offset, PartitionIndex, StoreId, TopicId, TopicPartition};
 use vltava_proto::v1::{RecordManifestRequest, RecordStoreRequest, RemoteStoreRecord, TierChange};
 
 use super::cluster::*;
@@ -46,11 +46,7 @@ fn report(
 }
 
 #[test]
-fn the_first_claim_after_the_upgrade_wins() {
-    assert_eq!(
-        record_store(&mut Cluster::at(Level::TIERED_STORAGE), &claim(1)),
-        Err(ErrorCode::InvalidRequest)
-    );
+fn the_first_claim_wins() {
     let mut cluster = Cluster::of(&[1]);
     assert_eq!(record_store(&mut cluster, &claim(1)), Ok(()));
     assert_eq!(record_store(&mut cluster, &claim(2)), Err(ErrorCode::InvalidUpdateVersion));

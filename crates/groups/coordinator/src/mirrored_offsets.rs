@@ -152,8 +152,7 @@ impl Coordinator {
             let Some(group) = self.groups.get_mut(&id) else { continue };
             for (key, value) in group.offsets.committed().clone() {
                 if let Some(offset) = end_of(&key).filter(|end| *end < value.offset) {
-                    // A truncation needs the feature level that makes this durable.
-                    let source = Some(SourceOffset { offset, is_durable: true, is_assumed: true });
+                    let source = Some(SourceOffset { offset, is_assumed: true });
                     put_mirrored(group, &id, key, OffsetAndMetadata { offset, source, ..value }, output);
                 }
             }
@@ -161,18 +160,13 @@ impl Coordinator {
     }
 
     /// Hands all groups' offsets in the selected partitions to a mirror, when a former primary begins to follow.
-    pub fn mark_offsets_mirrored(
-        &mut self,
-        is_selected: impl Fn(&OffsetKey) -> bool,
-        is_durable: bool,
-        output: &mut Output,
-    ) {
+    pub fn mark_offsets_mirrored(&mut self, is_selected: impl Fn(&OffsetKey) -> bool, output: &mut Output) {
         let ids: Vec<GroupId> = self.groups.keys().cloned().collect();
         for id in ids {
             let Some(group) = self.groups.get_mut(&id) else { continue };
             for (key, value) in group.offsets.committed().clone() {
                 if !value.is_mirrored && is_selected(&key) && !group.offsets.is_pending(&key) {
-                    let source = Some(SourceOffset { offset: value.offset, is_durable, is_assumed: true });
+                    let source = Some(SourceOffset { offset: value.offset, is_assumed: true });
                     put_mirrored(group, &id, key, OffsetAndMetadata { source, ..value }, output);
                 }
             }
@@ -195,9 +189,7 @@ fn track_source(
         _ if local.offset == source.offset => source.offset,
         Some(agreed) => agreed.offset,
         // The group began here without a copied offset.
-        None if source.is_durable => return false,
-        // An earlier coordinator may have known it.
-        None => source.offset,
+        None => return false,
     };
     let tracked = Some(SourceOffset { offset: agreed, ..source });
     // A write would supersede the offset of an open transaction.

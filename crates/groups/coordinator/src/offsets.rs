@@ -40,8 +40,7 @@ pub struct OffsetAndMetadata {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SourceOffset {
     pub offset: Offset,
-    /// Whether the feature level allows it in the log. Otherwise it lasts only as long as this coordinator.
-    pub is_durable: bool,
+
     /// Set on a former primary's own offset until the source is seen to have one. `offset` is the local one then.
     pub is_assumed: bool,
 }

@@ -2,7 +2,6 @@
 //! finds the same. What was accepted once must be read alike for ever.
 
 use chrono::{DateTime, Datelike};
-use vltava_model::Level;
 use vltava_model::batch::{BatchHeader, RecordHeader, RecordView};
 use vltava_model::durations::{DurationError, parse_duration_ms};
 use vltava_model::seeded::{SeededBug, seeded};
@@ -54,11 +53,6 @@ pub enum TimingError {
     TooLate(&'static str),
     #[error("it has the header {DELIVER_REPLACE}, but no key that says which records it replaces")]
     NoKey,
-    #[error(
-        "its header {header} is {value:?}, which earlier releases can't read: run `vltava upgrade finalize`, or \
-         write it as in 2030-01-31T09:00:00+01:00 or 1h30m"
-    )]
-    NeedsUpgrade { header: &'static str, value: String },
 }
 
 impl Timing {
@@ -88,20 +82,6 @@ impl Timing {
         Ok(Self { due_ms: at.or(after).unwrap_or(default_ms).max(0), effect })
     }
 
-    /// Refuses valid headers that release 0.3.0 can't parse: as a leader, it would never deliver the record.
-    pub fn check_readable_at_level_3(record: &RecordView<'_>) -> Result<(), TimingError> {
-        for (name, value) in record.headers() {
-            let value = value.unwrap_or_default().trim_ascii();
-            if name == DELIVER_AT.as_bytes() && number(value).is_none() && !is_rfc_3339(value) {
-                return Err(TimingError::NeedsUpgrade { header: DELIVER_AT, value: shown(value) });
-            }
-            if name == DELIVER_AFTER.as_bytes() && !has_level_3_units(value) {
-                return Err(TimingError::NeedsUpgrade { header: DELIVER_AFTER, value: shown(value) });
-            }
-        }
-        Ok(())
-    }
-
     /// For a record of a log; `None` if it was appended while the topic had no `deliver.to`.
     #[inline]
     pub fn of(batch: &BatchHeader, record: &RecordView<'_>) -> Option<Self> {
@@ -120,16 +100,12 @@ pub fn is_replacement(headers: &[RecordHeader]) -> bool {
 
 /// Prepares the headers of a record that was not written for a scheduled topic, such as a dead letter. Renames those for
 /// which the topic would refuse it, and those by which it would cancel other records.
-pub fn ignore_unsafe_headers(headers: &mut [RecordHeader], append_ms: i64, level: Level) {
-    let reads_iso = level >= Level::ISO_SCHEDULE_HEADERS;
+pub fn ignore_unsafe_headers(headers: &mut [RecordHeader], append_ms: i64) {
     for header in headers {
         let value = header.value.as_deref().unwrap_or_default().trim_ascii();
         let is_safe = match header.key.as_str() {
-            DELIVER_AT => date(value).is_ok() && (reads_iso || number(value).is_some() || is_rfc_3339(value)),
-            DELIVER_AFTER => {
-                duration(value).is_ok_and(|ms| ms.saturating_add(append_ms) <= DUE_MAX_MS)
-                    && (reads_iso || has_level_3_units(value))
-            }
+            DELIVER_AT => date(value).is_ok(),
+            DELIVER_AFTER => duration(value).is_ok_and(|ms| ms.saturating_add(append_ms) <= DUE_MAX_MS),
             name => name != DELIVER_REPLACE,
         };
         if !is_safe {
@@ -205,10 +181,6 @@ fn is_rfc_3339(value: &[u8]) -> bool {
     std::str::from_utf8(value).is_ok_and(|text| DateTime::parse_from_rfc3339(text).is_ok())
 }
 
-fn has_level_3_units(duration: &[u8]) -> bool {
-    duration.split(u8::is_ascii_digit).all(|unit| matches!(unit, b"" | b"ms" | b"s" | b"m" | b"h" | b"d"))
-}
-
 fn within_range(due_ms: i64, header: &'static str) -> Result<i64, TimingError> {
     if due_ms <= DUE_MAX_MS { Ok(due_ms) } else { Err(TimingError::TooLate(header)) }
 }
@@ -281,19 +253,17 @@ mod tests {
 
     #[test]
     fn only_unsafe_headers_are_ignored() {
-        for (name, value, level, is_kept) in [
-            (DELIVER_AT, "tomorrow", Level::HIGHEST, false),
-            (DELIVER_AT, "2027-01-15T08:00Z", Level::HIGHEST, true),
-            (DELIVER_AT, "2027-01-15T08:00Z", Level::SCHEDULED_DELIVERY, false),
-            (DELIVER_AFTER, "", Level::HIGHEST, false),
-            (DELIVER_AFTER, "2930000d", Level::HIGHEST, false),
-            (DELIVER_AFTER, "PT5M", Level::SCHEDULED_DELIVERY, false),
-            (DELIVER_AFTER, "5m", Level::SCHEDULED_DELIVERY, true),
-            (DELIVER_REPLACE, "true", Level::HIGHEST, false),
-            ("other", "", Level::HIGHEST, true),
+        for (name, value, is_kept) in [
+            (DELIVER_AT, "tomorrow", false),
+            (DELIVER_AT, "2027-01-15T08:00Z", true),
+            (DELIVER_AFTER, "", false),
+            (DELIVER_AFTER, "2930000d", false),
+            (DELIVER_AFTER, "5m", true),
+            (DELIVER_REPLACE, "true", false),
+            ("other", "", true),
         ] {
             let mut headers = [RecordHeader::new(name, Some(value.into()))];
-            ignore_unsafe_headers(&mut headers, APPENDED, level);
+            ignore_unsafe_headers(&mut headers, APPENDED);
             assert_eq!(headers[0].key == name, is_kept, "{name}={value}");
             assert!(due(&[(&headers[0].key, value)]).is_ok(), "{name}={value}");
         }
@@ -314,31 +284,23 @@ mod tests {
     }
 
     #[test]
-    fn spellings_that_an_earlier_release_can_not_read_need_a_later_level() {
-        for (name, text, delay_ms, is_old) in [
-            (DELIVER_AFTER, "0", 0, true),
-            (DELIVER_AFTER, "1m1s1ms", 61_001, true),
-            (DELIVER_AT, " 1800000000000", 0, true),
-            (DELIVER_AT, "2027-01-15 08:00:00z", 0, true),
-            (DELIVER_AFTER, "1.5s", 1500, false),
-            (DELIVER_AFTER, "1S", 1000, false),
-            (DELIVER_AFTER, "1m 1s", 61_000, false),
-            (DELIVER_AFTER, "PT5M", 300_000, false),
-            (DELIVER_AFTER, "-5s", 0, false),
-            (DELIVER_AFTER, "PT-1M-5S", 0, false),
-            (DELIVER_AT, "2027-01-15T08:00Z", 0, false),
-            (DELIVER_AT, "2027-01-15T09:00:00+0100", 0, false),
-            (DELIVER_AT, "20270115T080000Z", 0, false),
+    fn times_and_delays_have_many_spellings() {
+        for (name, text, delay_ms) in [
+            (DELIVER_AFTER, "0", 0),
+            (DELIVER_AFTER, "1m1s1ms", 61_001),
+            (DELIVER_AT, " 1800000000000", 0),
+            (DELIVER_AT, "2027-01-15 08:00:00z", 0),
+            (DELIVER_AFTER, "1.5s", 1500),
+            (DELIVER_AFTER, "1S", 1000),
+            (DELIVER_AFTER, "1m 1s", 61_000),
+            (DELIVER_AFTER, "PT5M", 300_000),
+            (DELIVER_AFTER, "-5s", 0),
+            (DELIVER_AFTER, "PT-1M-5S", 0),
+            (DELIVER_AT, "2027-01-15T08:00Z", 0),
+            (DELIVER_AT, "2027-01-15T09:00:00+0100", 0),
+            (DELIVER_AT, "20270115T080000Z", 0),
         ] {
             assert_eq!(due(&[(name, text)]), Ok(APPENDED + delay_ms), "{text}");
-            let mut batch = BatchBuilder::new(Compression::None);
-            batch.append(5, None, None, &[RecordHeader::new(name, Some(text.into()))]).unwrap();
-            let mut is_readable = None;
-            batch
-                .build_batch()
-                .visit(|record| is_readable = Some(Timing::check_readable_at_level_3(&record).is_ok()))
-                .unwrap();
-            assert_eq!(is_readable, Some(is_old), "{text}");
         }
     }
 

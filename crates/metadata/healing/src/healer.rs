@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use vltava_model::NodeId;
 use vltava_model::configs::HealingMode;
-use vltava_model::{Level, NodeId};
 use vltava_planner::Placer;
 
 use crate::absences::Absences;
@@ -81,7 +81,7 @@ impl Healer {
         plan.ended = self.progress.update(&mut plan.repairs, &tally.withdrawn, input.now);
         if is_off {
             plan.ended.iter_mut().for_each(|ended| ended.is_complete = false);
-        } else if image.level() >= Level::SELF_HEALING {
+        } else {
             plan.absences = self.absences.checkpoint(input);
         }
         self.awaits_reports_since = (plan.wants_replicas && !is_complete).then_some(awaited_since);

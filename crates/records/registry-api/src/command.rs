@@ -22,9 +22,9 @@ const PLAN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Nodes send commands to the leader as JSON, so the names here must stay compatible between releases.
 #[derive(Serialize, Deserialize)]
 pub enum Command {
+    /// Release 0.6.0 also sends it under the alias.
+    #[serde(alias = "RegisterWithOptions")]
     Register(RegisterCommand),
-    /// A registration with options that release 0.4.0 would ignore. As the leader, it refuses this name instead.
-    RegisterWithOptions(RegisterCommand),
     DeleteSubject {
         subject: Subject,
         deletion: Deletion,
@@ -41,8 +41,7 @@ pub enum Command {
     UpdateConfig {
         scope: Subject,
         update: ConfigBody,
-        /// The format level allows enforcing `validateFields`.
-        #[serde(default)]
+        /// Always true. Without it, a leader of release 0.6.0 would not enforce `validateFields`.
         has_field_validation: bool,
     },
     DeleteConfig {
@@ -79,9 +78,7 @@ impl Command {
     pub async fn plan(&self, analyzer: Analyzer<'_>, stage: Stage) -> Result<Plan, Error> {
         let registry = analyzer.registry;
         Ok(match self {
-            Self::Register(command) | Self::RegisterWithOptions(command) => {
-                command.plan(analyzer, stage).await?
-            }
+            Self::Register(command) => command.plan(analyzer, stage).await?,
             Self::DeleteSubject { subject, deletion } => {
                 let change = registry.delete_subject(subject, *deletion)?;
                 plan(change.records, &change.result)
@@ -92,9 +89,9 @@ impl Command {
             Self::DeleteContext { context } => {
                 Plan { records: registry.delete_context(context)?, response: Bytes::new() }
             }
-            Self::UpdateConfig { scope, update, has_field_validation } => {
+            Self::UpdateConfig { scope, update, .. } => {
                 let mut config = update.to_config()?;
-                config.enforced_validate_fields = config.validate_fields.filter(|_| *has_field_validation);
+                config.enforced_validate_fields = config.validate_fields;
                 let current = (config == Config::default())
                     .then(|| ConfigBody::of_config(registry.effective_config(scope)));
                 plan(registry.update_config(scope, config)?, current.as_ref().unwrap_or(update))
@@ -134,7 +131,7 @@ impl Command {
             caller.log_change(request, &resource, change);
         };
         match self {
-            Self::Register(command) | Self::RegisterWithOptions(command) => {
+            Self::Register(command) => {
                 let force = if command.is_forced { ", forced" } else { "" };
                 log("RegisterSchema", &command.subject, &format!("id {}{force}", response["id"]))
             }

@@ -59,7 +59,7 @@ fn read_permission(caller: Requester<'_>, subject: &Subject) -> Option<Operation
     [Operation::Read, Operation::Write, Operation::Alter]
         .into_iter()
         .find(|operation| may(caller.identity, *operation, &resource))
-        .filter(|operation| *operation != Operation::Alter || caller.store.policy().is_alter_required)
+        .filter(|operation| *operation != Operation::Alter || caller.store.is_alter_required())
 }
 
 /// Nothing is logged.

@@ -35,7 +35,7 @@ pub use record::{Record, RecordError};
 pub use replay::{Replay, Warning};
 pub use schema::{Fingerprints, Reference, Schema, SchemaType};
 pub use state::{Counts, Dependency, Registry, Version, VersionSelector, Visibility};
-pub use store::{Plan, Planner, Store, StorePolicy};
+pub use store::{Plan, Planner, Store};
 pub use subject::{DEFAULT_CONTEXT, Subject};
 
 /// The fewest ids that are skipped after a restore or a failover, because the source may have assigned them.

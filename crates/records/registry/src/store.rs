@@ -10,7 +10,8 @@ use crate::{Error, Record, Registry};
 /// The replicated registry as one node sees it.
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
-    fn policy(&self) -> StorePolicy;
+    /// Whether a new version needs the permission `alter` instead of `write`.
+    fn is_alter_required(&self) -> bool;
 
     /// This node's copy, which may lag. `None` until it has been loaded.
     fn local(&self) -> Option<Arc<Registry>>;
@@ -26,15 +27,6 @@ pub trait Store: Send + Sync + 'static {
 
     /// Has the leader plan an authorised command and commit its records. Returns [`Plan::response`].
     async fn write(&self, command: Bytes) -> Result<Bytes, Error>;
-}
-
-/// What the cluster's metadata decides about the registry.
-#[derive(Clone, Copy, Debug)]
-pub struct StorePolicy {
-    /// A new version needs the permission `alter` instead of `write`.
-    pub is_alter_required: bool,
-    /// The format level allows records that enforce `validateFields`.
-    pub has_field_validation: bool,
 }
 
 /// Turns commands into records. The leader plans one command at a time, after applying the whole log.

@@ -47,7 +47,7 @@ pub fn image(
     users: &[(&str, &str)],
     quotas: &[(QuotaEntity, QuotaKey, f64)],
 ) -> Arc<AccessImage> {
-    let mut records = vec![record::cluster(ClusterId::new(1)), record::level(Level::ACCESS_CONTROL)];
+    let mut records = vec![record::cluster(ClusterId::new(1)), record::level(Level::HIGHEST)];
     records.extend(acls.iter().map(record::acl));
     for (name, password) in users {
         let salt = Bytes::from_static(b"salt");

@@ -58,7 +58,7 @@ fn entry(number: usize) -> Acl {
 fn a_decision_among_ten_thousand_entries_allocates_nothing_and_takes_two_microseconds() {
     let acls = acls::AuthorizerSettings { enabled: true, ..acls::AuthorizerSettings::default() };
     let access = Access::new(AccessSettings { acls, ..AccessSettings::default() });
-    let mut records = vec![record::cluster(ClusterId::new(1)), record::level(Level::ACCESS_CONTROL)];
+    let mut records = vec![record::cluster(ClusterId::new(1)), record::level(Level::HIGHEST)];
     records.extend((0..ENTRIES).map(|number| record::acl(&entry(number))));
     let empty = Image::empty();
     access.apply_metadata(empty.replayed(empty.offset(), &records).unwrap().access());

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::program::{self, ProgramOutput};
-use crate::rollout::{Fleet, Member, ProcessState, Rollout, Scope};
+use crate::rollout::{self, Cluster, Fleet, Member, ProcessState, Rollout, Scope};
 use crate::{DeployError, DeployResult, Progress};
 
 const SELECTOR: &str = "--selector=app.kubernetes.io/name=vltava";
@@ -33,6 +33,11 @@ pub fn roll_out(kubectl_flags: &[String], accepts_pauses: bool, progress: Progre
         ));
     }
     let fleet = &Pods { kubectl_flags, objects, progress };
+    if let Some(problem) =
+        Cluster::new(fleet, &members).feature_level(progress).and_then(rollout::check_level)
+    {
+        return Err(DeployError::Failed(problem));
+    }
     Rollout {
         fleet,
         members: &members,

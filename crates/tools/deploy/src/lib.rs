@@ -1,7 +1,7 @@
 //! The implementation of `deploy/cluster` and `deploy/kubernetes/rollout`.
 //!
 //! It runs on the operator's machine, which may not reach the cluster's ports. It therefore asks the cluster
-//! through the `vltava` command on a node, and relies only on output that earlier releases have too.
+//! through the `vltava` command on a node, and relies only on output that the last release has too.
 //!
 //! | module | holds |
 //! |---|---|

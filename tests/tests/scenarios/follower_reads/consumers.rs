@@ -1,16 +1,12 @@
 //! The Rust consumer and `vltava consume --rack`: under faults, with other features, and with an earlier release.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use tokio::runtime::Runtime;
 use vltava_client::{Client, Consumer, ConsumerOptions, StartAt};
-use vltava_proto::v1::FetchRequest;
 use vltava_tests::Cluster;
-use vltava_tests::fixtures::api::Api;
 use vltava_tests::fixtures::follower_reads::{
-    FAR, LEADER, NEAR, RACK, TOPIC, consume, create, grpc_request, lines, produce, reassign, sent_bytes,
-    start, wait_for_redirect,
+    FAR, LEADER, NEAR, RACK, TOPIC, create, produce, reassign, sent_bytes, start,
 };
 use vltava_tests::fixtures::support::PATIENT;
 
@@ -106,30 +102,4 @@ fn a_consumer_survives_a_leader_change_after_a_long_idle_time() {
     });
     reassign(&cluster, "4,3");
     Reader { consumer, next: 0, runtime }.produce_and_read(&cluster);
-}
-
-#[test]
-#[ignore = "needs release 0.3.0 in VLTAVA_EARLIER_BIN"]
-fn consumers_with_a_rack_work_in_a_mixed_cluster() {
-    let earlier = PathBuf::from(std::env::var_os("VLTAVA_EARLIER_BIN").expect("VLTAVA_EARLIER_BIN is set"));
-    let mut cluster = start(PATIENT, |cluster| {
-        cluster.run_with(1, Some(&earlier));
-        cluster.run_with(FAR, Some(&earlier));
-    });
-    create(&cluster, TOPIC, &[]);
-    let mut reader = Reader::new(&cluster);
-    reader.wait_until_served_by(&cluster, NEAR);
-
-    let near_earlier = FetchRequest { client_rack: "c".into(), ..grpc_request(TOPIC, 0) };
-    let response = Api::new(cluster.node(LEADER).grpc).fetch(near_earlier).unwrap();
-    assert_eq!((response.preferred_read_replica, response.next_offset), (None, reader.next));
-
-    // A leader of the earlier release ignores the rack.
-    reassign(&cluster, "4,3");
-    reader.produce_and_read(&cluster);
-    assert_eq!(consume(&cluster, TOPIC, &["--to-end"]), lines(0..reader.next));
-    reassign(&cluster, "2,3");
-    wait_for_redirect(&cluster, TOPIC, reader.next);
-    reader.wait_until_served_by(&cluster, NEAR);
-    cluster.assert_healthy();
 }

@@ -37,7 +37,7 @@ fn corruption_is_reported_after_a_checkpoint_has_freed_the_journals_copy() {
 
 #[test]
 fn no_durable_end_is_stored_before_the_upgrade_is_finalized() {
-    let directories = open(&killed_after_checkpoint(Level::REVERT_DETECTION));
+    let directories = open(&killed_after_checkpoint(Level::LOWEST));
     let id = directories.of(partition(0)).unwrap();
     assert_eq!(directories.get(id).watermarks.get(partition(0)), None);
 }

@@ -8,8 +8,8 @@ use vltava_commitlog::durability::{DurableEnd, EntryBody};
 use vltava_commitlog::log::{
     CompactionResult, DeletedSegment, DeletionReason, Log, LogError, RetentionScope,
 };
+use vltava_model::Offset;
 use vltava_model::seeded::{SeededBug, seeded};
-use vltava_model::{Level, Offset};
 use vltava_partition::Event;
 
 use super::{Host, Payload};
@@ -33,18 +33,8 @@ impl Host {
     /// Passes the high watermark and the durable end to the log directory, for its next checkpoint.
     pub fn record_watermark(&mut self, turn: &mut Turn<'_>) {
         self.record_durable_end(turn);
-        let level = turn.state.image.load().level();
-        let Some(mut watermark) = self.machine.watermark_to_checkpoint() else { return };
-        let directories = &turn.state.directories;
-        // Unclean elections are recorded only since finalization, so an earlier match proves nothing.
-        let is_defensible = level >= Level::REVERT_DETECTION
-            && (watermark.matched_in == self.machine.leader_epoch()
-                || directories
-                    .stored_watermark(self.directory, self.partition)
-                    .is_some_and(|it| it.matched_in.is_some()));
-        watermark.matched_in = watermark.matched_in.filter(|_| is_defensible);
-        if level >= Level::STORED_WATERMARKS {
-            directories.record_watermark(self.directory, self.partition, watermark);
+        if let Some(watermark) = self.machine.watermark_to_checkpoint() {
+            turn.state.directories.record_watermark(self.directory, self.partition, watermark);
         }
     }
 

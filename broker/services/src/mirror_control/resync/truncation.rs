@@ -10,7 +10,7 @@ use vltava_broker_core::retry::Retry;
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::{BrokerState as RegistrationState, TopicImage};
 use vltava_mirror::resync::{Obstacle, PartitionSurvey, check_ends, surplus, surplus_topic_name};
-use vltava_model::{ErrorCode, Level, NodeId, Offset, PartitionIndex, Refusal, TopicPartition};
+use vltava_model::{ErrorCode, NodeId, Offset, PartitionIndex, Refusal, TopicPartition};
 use vltava_proto::v1::cut_step_request::Step;
 use vltava_proto::v1::{GroupRewind, LogCut, MirrorTopicChange, MirroredTopicRecord};
 
@@ -148,8 +148,7 @@ impl Resync<'_> {
                     .push(partition_offset(topic.topic_partition(PartitionIndex::new(0)), Offset::MAX.get()));
             }
         }
-        // Brokers of earlier releases do not know this step.
-        if !request.ends.is_empty() && self.view.image.level() >= Level::LOG_CUTS {
+        if !request.ends.is_empty() {
             Retry::within(RETRY_TIMEOUT).run(|| rewind(&self.control.state, &request)).await?;
         }
         let replaced = self.planned(true);

@@ -9,7 +9,7 @@ use vltava_broker_core::requests::{Caller, Operation};
 use vltava_coordinator::{GroupId, MovedOffset, OffsetAndMetadata, OffsetKey, SourceOffset};
 use vltava_kafka_client::{CommittedOffset, Group, TopicPartition as SourcePartition};
 use vltava_mirror::consumer_groups::{GroupComparison, PartitionComparison, QUIET_PERIOD};
-use vltava_model::{ErrorCode, Level, PartitionIndex, Refusal};
+use vltava_model::{ErrorCode, PartitionIndex, Refusal};
 use vltava_proto::v1::{MirrorProblem, MirrorProblemKind};
 
 use super::{CONCURRENT_REQUESTS, LogEnds, Outcome, Round, RoundKind, check_current, group_error};
@@ -126,7 +126,6 @@ async fn store(
     ends: &LogEnds,
 ) -> Result<Vec<MovedOffset>, Refusal> {
     let state = round.control.state.clone();
-    let is_durable = round.view.image.level() >= Level::MIRRORED_GROUPS;
     let mut offsets = Vec::new();
     let mut topics = BTreeMap::new();
     for (partition, committed) in &source.offsets {
@@ -149,7 +148,7 @@ async fn store(
             expires_ms: None,
             topic_id: Some(topic.image.id),
             is_mirrored: true,
-            source: Some(SourceOffset { offset: committed.offset, is_durable, is_assumed: false }),
+            source: Some(SourceOffset { offset: committed.offset, is_assumed: false }),
         };
         offsets.push((OffsetKey { topic: topic.image.name.clone(), partition: index }, value));
         topics.insert(topic.image.id, topic.clone());

@@ -10,7 +10,7 @@ use vltava_model::{ErrorCode, Offset, OffsetRanges, Refusal, TopicId, TopicParti
 
 use super::headers::Letter;
 use super::leaders;
-use crate::groups::{GroupCoordinators, requests as groups, share_requests};
+use crate::groups::{GroupCoordinators, requests as groups};
 
 pub struct DeadLetterPartition {
     groups: Arc<GroupCoordinators>,
@@ -45,7 +45,7 @@ impl DeadLetterPartition {
             let message = format!("topic '{}' has no partition {}", topic.name, partition.partition);
             return Err(Refusal::new(ErrorCode::InvalidRequest, message));
         }
-        share_requests::check_level(state)?;
+        state.require_metadata()?;
         Ok(Self { groups: groups.clone(), group, partition })
     }
 

@@ -169,11 +169,7 @@ async fn build(
         return built(without_copy);
     }
     if is_forwarding {
-        vltava_schedule::ignore_unsafe_headers(
-            &mut copy.headers,
-            state.clock.latest_ms(),
-            state.image().level(),
-        );
+        vltava_schedule::ignore_unsafe_headers(&mut copy.headers, state.clock.latest_ms());
     }
     let transaction = originals.transaction_at(source, letter.offset).await?;
     copy.headers.extend_from_slice(&without_copy.headers);

@@ -1,25 +1,20 @@
 //! Modes, maintenance and manual reassignments.
 
-use vltava_model::configs::ConfigScope;
 use vltava_model::{ErrorCode, Level, NodeId};
 use vltava_proto::v1::RepairKind;
 use vltava_proto::v1::RepairState::*;
 
 use super::model::{DELAY, HealedCluster, disk};
-use crate::decide::alter_configs::check_value;
 
 #[test]
-fn an_upgraded_cluster_only_advises_and_stores_nothing() {
-    let mut it = HealedCluster::at(Level::MIRRORS, "----", 1);
-    it.cluster.settings.file.insert("self.healing.mode".into(), "on".into());
+fn the_mode_advise_repairs_nothing() {
+    let mut it = HealedCluster::at(Level::HIGHEST, "----", 1);
+    it.cluster.settings.file.insert("self.healing.mode".into(), "advise".into());
     it.topic("t", &[&[1, 2, 3]], 1);
     it.cluster.fence(3);
-    let offset = it.cluster.image.offset();
     it.settle();
-    assert_eq!((it.states(), it.cluster.image.offset()), (vec![Advised], offset));
+    assert_eq!(it.states(), [Advised]);
     assert!(it.approve(&[]).unwrap_err().message.contains("healing mode on"));
-    let check = |mode| check_value(&it.cluster.view(), ConfigScope::Cluster, "self.healing.mode", mode);
-    assert!(check("off").is_ok() && check("on").is_err());
 }
 
 /// redpanda#26282, and #8397 because the cancellation does not wait for the broker that is down.

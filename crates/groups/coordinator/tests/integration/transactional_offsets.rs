@@ -309,7 +309,7 @@ fn any_order_of_commits_and_markers_replays_to_the_same_offsets() {
 
 impl Fixture {
     /// Copies the same offset to three partitions.
-    fn mirror(&mut self, offset: u64, is_durable: bool) -> Vec<MovedOffset> {
+    fn mirror(&mut self, offset: u64) -> Vec<MovedOffset> {
         let offset = Offset::new(offset);
         let value = OffsetAndMetadata {
             offset,
@@ -319,7 +319,7 @@ impl Fixture {
             expires_ms: None,
             topic_id: None,
             is_mirrored: true,
-            source: Some(SourceOffset { offset, is_durable, is_assumed: false }),
+            source: Some(SourceOffset { offset, is_assumed: false }),
         };
         let offsets = (0..3).map(|partition| (key(partition), value.clone())).collect();
         self.run(|groups, _, output| groups.mirror_offsets(&group(), offsets, output))
@@ -330,30 +330,26 @@ impl Fixture {
 #[test]
 fn a_mirror_notices_commits_at_the_source_after_a_group_has_moved() {
     let mut fixture = Fixture::new();
-    fixture.mirror(10, true);
+    fixture.mirror(10);
     fixture.commit(None, 0, 50).unwrap();
     fixture.commit_in(producer(1, 0), 0, 100);
     fixture.end(1, true);
-    let changes = [10, 30, 30, 100].map(|source| fixture.mirror(source, true)[0].has_source_changed);
+    let changes = [10, 30, 30, 100].map(|source| fixture.mirror(source)[0].has_source_changed);
     assert_eq!(changes, [false, true, true, false]);
 }
 
 #[test]
-fn an_offset_of_unknown_origin_is_trusted_only_before_the_upgrade_is_finalized() {
+fn an_offset_of_unknown_origin_is_not_trusted() {
     let mut fixture = Fixture::new();
     fixture.commit(None, 0, 100).unwrap();
-    assert!(fixture.mirror(10, true)[0].has_source_changed);
-    assert!(!fixture.mirror(10, false)[0].has_source_changed);
-    assert!(!fixture.mirror(10, true)[0].has_source_changed, "the finalization keeps what is known");
-    assert!(fixture.mirror(30, true)[0].has_source_changed);
+    assert!(fixture.mirror(10)[0].has_source_changed);
 }
 
 #[test]
 fn a_mirror_replaces_only_its_own_offsets_and_they_do_not_expire() {
     let mut fixture = Fixture::new();
-    let mirror = |fixture: &mut Fixture, offset| {
-        Vec::from_iter(fixture.mirror(offset, true).into_iter().map(|it| it.key))
-    };
+    let mirror =
+        |fixture: &mut Fixture, offset| Vec::from_iter(fixture.mirror(offset).into_iter().map(|it| it.key));
     assert_eq!(mirror(&mut fixture, 5), []);
     mirror(&mut fixture, 5);
     assert_eq!(fixture.log.len(), 3, "unchanged offsets are not written again");
@@ -364,7 +360,7 @@ fn a_mirror_replaces_only_its_own_offsets_and_they_do_not_expire() {
     fixture.end(1, true);
     assert_eq!([0, 1, 2].map(|partition| fixture.offset(partition)), [Some(6), Some(7), Some(2)]);
 
-    fixture.run(|groups, _, output| groups.mark_offsets_mirrored(|it| *it == key(1), true, output));
+    fixture.run(|groups, _, output| groups.mark_offsets_mirrored(|it| *it == key(1), output));
     fixture.run(|groups, _, output| groups.expire(i64::MAX, |_, _| false, output));
     assert_eq!([0, 1, 2].map(|partition| fixture.offset(partition)), [None, Some(7), Some(2)]);
 }

@@ -73,7 +73,7 @@ fn encode_pieces<E>(
     aborted: Option<AbortedWatermark>,
     mut write: impl FnMut(&[u8]) -> Result<(), E>,
 ) -> Result<(), E> {
-    // Release 0.1.0 reads only the first version.
+    // A broker that is refused must leave files that its former release reads, and 0.1.0 reads only the first version.
     let is_plain = |state: &ProducerState| state.open_from.is_none() && state.marker.is_none();
     let version = match aborted.is_none() && producers.iter().all(|(_, state)| is_plain(state)) {
         true => VERSION,

@@ -8,7 +8,6 @@ use vltava_model::{Level, MetadataOffset};
 use vltava_proto::v1::{ActivationRecord, MetadataPosition};
 
 use super::Image;
-use crate::error::RecordError;
 
 /// A broker that has missed more activations is not checked.
 const ACTIVATIONS_MAX: usize = 1_000;
@@ -49,21 +48,12 @@ impl Image {
             && self.activations.id_before(offset).is_none_or(|id| id == position.activation_id)
     }
 
-    pub(super) fn replay_activation(&mut self, record: &ActivationRecord) -> Result<(), RecordError> {
-        let level = self.level();
-        if level < Level::REVERT_DETECTION {
-            return Err(RecordError::TooEarly {
-                what: "an activation",
-                needs: Level::REVERT_DETECTION,
-                level,
-            });
-        }
+    pub(super) fn replay_activation(&mut self, record: &ActivationRecord) {
         let activations = &mut self.activations.0;
         activations.insert(MetadataOffset::new(record.metadata_offset), record.id);
         if activations.len() > ACTIVATIONS_MAX {
             *activations = activations.without_min().1;
         }
-        Ok(())
     }
 }
 
@@ -104,7 +94,7 @@ mod tests {
 
     #[test]
     fn metadata_from_before_the_upgrade_continues_no_position() {
-        let old = new_cluster(Level::SELF_HEALING);
+        let old = new_cluster(Level::FIRST);
         assert_eq!(old.position(), None);
         assert!(!old.continues(new_cluster(Level::HIGHEST).position().unwrap()));
     }

@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use vltava_model::NodeId;
 use vltava_model::configs::table::{DEFAULT_REPLICATION_FACTOR, SELF_HEALING_MODE};
 use vltava_model::configs::{HealingConfig, HealingMode, Layer};
 use vltava_model::seeded::{SeededBug, seeded};
-use vltava_model::{Level, NodeId};
 use vltava_proto::v1::{self, BrokerRecord, HealingRecord};
 
 use super::{BrokerState, ConfigTarget, Image, PartitionImage};
-use crate::error::RecordError;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct HealingImage(Arc<HealingRecord>);
@@ -54,13 +53,8 @@ impl Image {
     /// cannot parse a value.
     pub fn healing_config<'a>(&'a self, file: Layer<'_, 'a>) -> HealingConfig {
         let of_cluster = |name: &str| self.configs.value(&ConfigTarget::Cluster, name);
-        let mut config =
-            HealingConfig::resolve(&[&of_cluster, &|name| file(name).or(self.own_default(name))])
-                .unwrap_or_default();
-        if config.mode == HealingMode::On && self.level() < Level::SELF_HEALING {
-            config.mode = HealingMode::Advise;
-        }
-        config
+        HealingConfig::resolve(&[&of_cluster, &|name| file(name).or(self.own_default(name))])
+            .unwrap_or_default()
     }
 
     /// Whether a broker counts towards the majority that confirms the cluster's time. A stopped one does. An
@@ -75,13 +69,5 @@ impl Image {
     pub fn missing_brokers(&self) -> BTreeSet<NodeId> {
         let known = self.brokers().map(|broker| broker.node_id).chain(self.topics.live.index().holders());
         known.filter(|node| self.broker(*node).is_none_or(|it| it.state == BrokerState::Fenced)).collect()
-    }
-
-    pub(super) fn check_healing_level(&self) -> Result<(), RecordError> {
-        let level = self.level();
-        if level < Level::SELF_HEALING {
-            return Err(RecordError::TooEarly { what: "self-healing", needs: Level::SELF_HEALING, level });
-        }
-        Ok(())
     }
 }

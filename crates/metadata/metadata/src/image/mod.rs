@@ -146,7 +146,6 @@ impl Image {
                 self.brokers.replay(record)
             }
             Record::Healing(record) => {
-                self.check_healing_level()?;
                 self.healing.replay(record);
                 Ok(())
             }
@@ -155,15 +154,7 @@ impl Image {
                 self.configs.forget(&ConfigTarget::Broker(node));
                 Ok(())
             }
-            Record::Topic(record) => {
-                let level = self.level();
-                if record.internal && level < Level::INTERNAL_TOPICS {
-                    let what = "an internal topic";
-                    let needs = Level::INTERNAL_TOPICS;
-                    return Err(RecordError::TooEarly { what, needs, level });
-                }
-                self.topics.replay(record)
-            }
+            Record::Topic(record) => self.topics.replay(record),
             Record::TopicRemoved(record) => {
                 let id = convert::identity(&record.topic_id, "topic id", TopicId::from_slice)?;
                 self.tiers.forget(id);
@@ -179,11 +170,11 @@ impl Image {
             }
             Record::RemovedTopic(record) => {
                 let id = convert::identity(&record.topic_id, "topic id", TopicId::from_slice)?;
-                self.removed_topics_mut()?.insert(MetadataOffset::new(record.metadata_offset), id);
+                self.removed_topics.insert(MetadataOffset::new(record.metadata_offset), id);
                 Ok(())
             }
             Record::RemovalsConfirmed(record) => {
-                self.removed_topics_mut()?.forget_before(MetadataOffset::new(record.metadata_offset));
+                self.removed_topics.forget_before(MetadataOffset::new(record.metadata_offset));
                 Ok(())
             }
             Record::UsedEpochs(record) => {
@@ -200,21 +191,15 @@ impl Image {
                 );
                 Ok(())
             }
-            Record::Activation(record) => self.replay_activation(record),
+            Record::Activation(record) => {
+                self.replay_activation(record);
+                Ok(())
+            }
             Record::Clock(record) => self.replay_clock(record),
             Record::TopicState(record) => self.replay_topic_state(record, source),
             Record::Partition(record) => {
                 let level = self.level();
-                let is_reassigning =
-                    !record.adding_replicas.is_empty() || !record.removing_replicas.is_empty();
-                if is_reassigning && level < Level::REASSIGNMENT {
-                    let what = "a reassignment";
-                    let needs = Level::REASSIGNMENT;
-                    return Err(RecordError::TooEarly { what, needs, level });
-                }
-                if record.repair != 0 || record.has_pinned_racks {
-                    self.check_healing_level()?;
-                }
+
                 if record.is_growing && level < Level::REPLICA_GROWTH {
                     let what = "a partition that gains replicas";
                     return Err(RecordError::TooEarly { what, needs: Level::REPLICA_GROWTH, level });
@@ -223,37 +208,28 @@ impl Image {
             }
             Record::Config(record) => {
                 let target = ConfigTarget::from_record(record)?;
-                let level = self.level();
-                if matches!(target, ConfigTarget::ClientMetrics(_)) && level < Level::CLIENT_METRICS {
-                    let what = "a subscription to client metrics";
-                    return Err(RecordError::TooEarly { what, needs: Level::CLIENT_METRICS, level });
-                }
-                if matches!(target, ConfigTarget::Group(_)) && level < Level::GROUP_CONFIGS {
-                    let what = "a group's config";
-                    let needs = Level::GROUP_CONFIGS;
-                    return Err(RecordError::TooEarly { what, needs, level });
-                }
+
                 if let ConfigTarget::Topic(name) = &target
                     && self.topics.id_of(name).is_none()
                 {
                     return Err(RecordError::Missing(format!("topic {name}")));
                 }
                 if target == ConfigTarget::Cluster && record.name == GROUPS_CLAIM.name() {
-                    self.access_mut()?.groups_claim =
+                    self.access_mut().groups_claim =
                         record.value.as_deref().filter(|name| !name.is_empty()).map(Arc::from);
                 }
                 self.configs.replay(target, record);
                 Ok(())
             }
             Record::ProducerIds(record) => self.producer_ids.replay(record),
-            Record::Acl(record) => self.access_mut()?.replay_acl(record),
-            Record::AclRemoved(record) => self.access_mut()?.replay_acl_removed(record),
-            Record::Scram(record) => self.access_mut()?.replay_scram(record),
-            Record::ScramRemoved(record) => self.access_mut()?.replay_scram_removed(record),
-            Record::Quota(record) => self.access_mut()?.replay_quota(record),
-            Record::LoginSecret(record) => self.access_mut()?.replay_login_secret(record),
+            Record::Acl(record) => self.access_mut().replay_acl(record),
+            Record::AclRemoved(record) => self.access_mut().replay_acl_removed(record),
+            Record::Scram(record) => self.access_mut().replay_scram(record),
+            Record::ScramRemoved(record) => self.access_mut().replay_scram_removed(record),
+            Record::Quota(record) => self.access_mut().replay_quota(record),
+            Record::LoginSecret(record) => self.access_mut().replay_login_secret(record),
             Record::RemoteStore(record) => {
-                self.tiers_mut()?.set_store(RecordedStore::from_record(record)?);
+                self.tiers.set_store(RecordedStore::from_record(record)?);
                 Ok(())
             }
             Record::Tier(record) => {
@@ -261,17 +237,17 @@ impl Image {
                 if self.partition(tier.partition).is_none() {
                     return Err(RecordError::Missing(format!("partition {}", tier.partition)));
                 }
-                self.tiers_mut()?.set_progress(tier);
+                self.tiers.set_progress(tier);
                 Ok(())
             }
-            Record::Mirror(record) => self.mirrors_mut()?.replay(record),
-            Record::MirrorRemoved(record) => self.mirrors_mut()?.replay_removed(&record.name),
+            Record::Mirror(record) => self.mirrors.replay(record),
+            Record::MirrorRemoved(record) => self.mirrors.replay_removed(&record.name),
             Record::MirroredTopic(record) => {
                 let topic = MirroredTopic::from_record(record)?;
                 if self.stored_topic(topic.id).is_none() {
                     return Err(RecordError::Missing(format!("topic id {}", topic.id)));
                 }
-                self.mirrors_mut()?.set_topic(topic)
+                self.mirrors.set_topic(topic)
             }
         }
     }
@@ -282,11 +258,6 @@ impl Image {
         record: &TopicStateRecord,
         source: ReplaySource,
     ) -> Result<(), RecordError> {
-        let level = self.level();
-        if level < Level::UNDELETE {
-            let what = "a deleted topic that is kept";
-            return Err(RecordError::TooEarly { what, needs: Level::UNDELETE, level });
-        }
         let Some(before) = self.topics.replay_state(record, source)? else { return Ok(()) };
         match &before.deletion {
             None => self.release_name(&before),
@@ -308,48 +279,8 @@ impl Image {
         }
     }
 
-    fn removed_topics_mut(&mut self) -> Result<&mut RemovedTopics, RecordError> {
-        let level = self.level();
-        if level < Level::REMOVED_TOPICS {
-            return Err(RecordError::TooEarly {
-                what: "a removed topic's id",
-                needs: Level::REMOVED_TOPICS,
-                level,
-            });
-        }
-        Ok(&mut self.removed_topics)
-    }
-
-    fn tiers_mut(&mut self) -> Result<&mut TiersImage, RecordError> {
-        let level = self.level();
-        if level < Level::STORE_IDENTITY {
-            return Err(RecordError::TooEarly {
-                what: "the remote store's identity",
-                needs: Level::STORE_IDENTITY,
-                level,
-            });
-        }
-        Ok(&mut self.tiers)
-    }
-
-    fn mirrors_mut(&mut self) -> Result<&mut MirrorsImage, RecordError> {
-        let level = self.level();
-        if level < Level::MIRRORS {
-            return Err(RecordError::TooEarly { what: "a mirror", needs: Level::MIRRORS, level });
-        }
-        Ok(&mut self.mirrors)
-    }
-
-    fn access_mut(&mut self) -> Result<&mut AccessImage, RecordError> {
-        let level = self.level();
-        if level < Level::ACCESS_CONTROL {
-            return Err(RecordError::TooEarly {
-                what: "access control",
-                needs: Level::ACCESS_CONTROL,
-                level,
-            });
-        }
-        Ok(Arc::make_mut(&mut self.access))
+    fn access_mut(&mut self) -> &mut AccessImage {
+        Arc::make_mut(&mut self.access)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use vltava_model::{
-    DirectoryId, LeaderEpoch, Level, NodeId, PartitionEpoch, PartitionIndex, TopicId, TopicPartition,
+    DirectoryId, LeaderEpoch, NodeId, PartitionEpoch, PartitionIndex, TopicId, TopicPartition,
 };
 use vltava_proto::v1::{self, PartitionRecord};
 
@@ -242,12 +242,7 @@ impl PartitionImage {
     }
 
     /// Checks that `after` may follow this state of the partition `of`.
-    pub(super) fn check_successor(
-        &self,
-        of: TopicPartition,
-        after: &Self,
-        level: Level,
-    ) -> Result<(), RecordError> {
+    pub(super) fn check_successor(&self, of: TopicPartition, after: &Self) -> Result<(), RecordError> {
         if after.partition_epoch != self.partition_epoch.next() {
             return Err(RecordError::Epoch {
                 what: "partition epoch",
@@ -256,8 +251,7 @@ impl PartitionImage {
                 after: after.partition_epoch.get().into(),
             });
         }
-        let is_raised = after.leader_epoch == self.leader_epoch.next()
-            || (level >= Level::EPOCH_JUMPS && after.leader_epoch > self.leader_epoch);
+        let is_raised = after.leader_epoch > self.leader_epoch;
         let is_kept = after.leader_epoch == self.leader_epoch && after.leader == self.leader;
         if !is_raised && !is_kept {
             return Err(RecordError::Epoch {

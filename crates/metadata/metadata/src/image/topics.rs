@@ -185,7 +185,7 @@ impl TopicSet {
                 if source == ReplaySource::Snapshot {
                     return Err(RecordError::Exists(format!("partition {of}")));
                 }
-                before.check_successor(of, &after, level)?;
+                before.check_successor(of, &after)?;
                 self.index.update(of, Some(before), Some(&after));
                 let position =
                     usize::try_from(of.partition.get()).expect("the partition was found at this index");

@@ -201,7 +201,7 @@ fn state_obstacle(name: &str, record: &MirroredTopicRecord) -> Option<String> {
     })
 }
 
-/// `may_lack_tombstones` comes from the topic's leaders, which cannot store it until the upgrade is finalized.
+/// `may_lack_tombstones` comes from the topic's leaders, which may not have stored it yet.
 pub fn topic_losses(name: &str, record: &MirroredTopicRecord, may_lack_tombstones: bool) -> Vec<String> {
     let tombstones =
         (record.may_lack_tombstones || may_lack_tombstones).then(|| MISSED_TOMBSTONES.to_owned());

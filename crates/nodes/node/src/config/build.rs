@@ -245,6 +245,8 @@ impl ConfigBuilder {
         let explicit = explicit.collect();
         let mut config = Config {
             is_translated: false,
+            may_upgrade_data: false,
+            has_all_nodes: false,
             can_delete_topics: self.boolean("delete.topic.enable") != Some(false),
             loopback_listeners: Vec::new(),
             node_id,

@@ -22,7 +22,7 @@
 mod address;
 mod budgets;
 mod build;
-mod deferred_variables;
+mod deleting_variables;
 mod effective;
 mod error;
 mod file;
@@ -118,6 +118,10 @@ pub struct Config {
     pub origin: String,
     /// Whether it was translated from a configuration for Kafka.
     pub is_translated: bool,
+    /// `--upgrade-data`, which no file or variable can set.
+    pub may_upgrade_data: bool,
+    /// Whether this process runs all nodes of the cluster.
+    pub has_all_nodes: bool,
     /// `delete.topic.enable`.
     pub can_delete_topics: bool,
     /// The listeners that a translation has supplied in a container. Commands in it reach them at 127.0.0.1 too.

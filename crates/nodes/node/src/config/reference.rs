@@ -186,8 +186,7 @@ controller.quorum.voters = [\"1@127.0.0.1:7093\"]
 - `--override NAME=VALUE` takes precedence over the file.
 - Environment variables have the lowest precedence, and are named as in Kafka's container images:
   `KAFKA_LOG_RETENTION_MS` or `KAFKA_CFG_LOG_RETENTION_MS` sets `log.retention.ms`. At startup the node logs which
-  variables it applied, and why it ignored any others. Variables that shorten retention or enable compaction apply only
-  from [feature level 3](../operating/upgrade.md#finalize-the-upgrade). An ignored
+  variables it applied, and why it ignored any others. An ignored
   [security variable](../operating/containers.md#security-variables) can prevent the start.
 - A memory budget that exceeds the node's memory is replaced by its default, with a warning.
 - Logging is configured with `--log-format human|json` and `VLTAVA_LOG`, such as `VLTAVA_LOG=info,vltava_broker=debug`.

@@ -110,20 +110,6 @@ pub(super) fn apply(
             used.iter().map(|used| format!("`{}` ({})", used.property.name, used.name)).collect();
         warnings.insert(0, format!("set by environment variables: {}", names.join(", ")));
     }
-    for deferred in config.effective_properties().iter().filter(|it| it.value_while_deferred().is_some()) {
-        warnings.push(format!(
-            "the environment variable for `{}` deletes data that the default keeps; in a cluster that is upgraded from a \
-             release before 0.3.0, it applies only after `vltava upgrade finalize`",
-            deferred.property.name
-        ));
-    }
-    for deferred in config.effective_properties().iter().filter(|it| it.is_deferred_limit()) {
-        warnings.push(format!(
-            "in a cluster that is upgraded from a release before 0.5.0, the environment variable for `{}` applies \
-             only after `vltava upgrade finalize`",
-            deferred.property.name
-        ));
-    }
     config.warnings.append(&mut warnings);
     Ok(config)
 }
@@ -315,38 +301,28 @@ mod tests {
     }
 
     #[test]
-    fn only_variables_that_delete_more_than_the_default_are_deferred() {
-        let deferred =
-            |config: Config| config.effective_properties().iter().find_map(|it| it.value_while_deferred());
+    fn only_variables_that_delete_more_than_the_default_are_named() {
         for (name, value, expected) in [
-            ("KAFKA_LOG_RETENTION_MS", "2000", Some("604800000")),
-            ("KAFKA_LOG_RETENTION_HOURS", "1", Some("604800000")),
-            ("KAFKA_LOG_RETENTION_HOURS", "1000", None),
-            ("KAFKA_LOG_RETENTION_MS", "-1", None),
-            ("KAFKA_LOG_RETENTION_BYTES", "1GiB", Some("-1")),
-            ("KAFKA_LOG_CLEANER_DELETE_RETENTION_MS", "1", Some("86400000")),
-            ("KAFKA_OFFSETS_RETENTION_MINUTES", "1", Some("10080")),
-            ("KAFKA_LOG_CLEANUP_POLICY", "compact", Some("delete")),
-            ("KAFKA_LOG_CLEANUP_POLICY", "compact,delete", Some("delete")),
-            ("KAFKA_MESSAGE_MAX_BYTES", "1000", None),
+            ("KAFKA_LOG_RETENTION_MS", "2000", 1),
+            ("KAFKA_LOG_RETENTION_HOURS", "1", 1),
+            ("KAFKA_LOG_RETENTION_HOURS", "1000", 0),
+            ("KAFKA_LOG_RETENTION_MS", "-1", 0),
+            ("KAFKA_LOG_RETENTION_BYTES", "1GiB", 1),
+            ("KAFKA_LOG_CLEANER_DELETE_RETENTION_MS", "1", 1),
+            ("KAFKA_OFFSETS_RETENTION_MINUTES", "1", 1),
+            ("KAFKA_LOG_CLEANUP_POLICY", "compact", 1),
+            ("KAFKA_LOG_CLEANUP_POLICY", "compact,delete", 1),
+            ("KAFKA_MESSAGE_MAX_BYTES", "1000", 0),
         ] {
-            assert_eq!(deferred(config(FILE, &[(name, value)])), expected, "{name}={value}");
+            assert_eq!(config(FILE, &[(name, value)]).deleting_variables().len(), expected, "{name}={value}");
         }
-        assert_eq!(deferred(config(&format!("{FILE}log.retention.ms = 2000\n"), &[])), None);
+        assert!(config(&format!("{FILE}log.retention.ms = 2000\n"), &[]).deleting_variables().is_empty());
     }
 
     #[test]
     fn variables_can_set_required_properties() {
         let variables = [("KAFKA_NODE_ID", "1"), ("KAFKA_CONTROLLER_QUORUM_VOTERS", "1@127.0.0.1:7093")];
         assert_eq!(config("log.dirs = [\"d\"]\n", &variables).node_id.get(), 1);
-    }
-
-    #[test]
-    fn a_deferred_limit_is_announced() {
-        let is_announced =
-            |config: Config| config.warnings.join("\n").contains("`max.connections` applies only after");
-        assert!(is_announced(config(FILE, &[("KAFKA_MAX_CONNECTIONS", "7")])));
-        assert!(!is_announced(config(&format!("{FILE}max.connections = 7"), &[])));
     }
 
     #[test]

@@ -33,7 +33,7 @@ impl Handler<'_> {
 
     pub(super) async fn register(self, subject: &Subject) -> Result<Outcome, Error> {
         let subject = self.registry.resolve_alias(subject);
-        let is_alter_required = self.caller.store.policy().is_alter_required;
+        let is_alter_required = self.caller.store.is_alter_required();
         if is_alter_required {
             // Serializers register by default. For an existing schema that is only a lookup, which must keep working.
             require_read(self.caller, &subject)?;
@@ -52,7 +52,6 @@ impl Handler<'_> {
             let references = latest.map(|latest| &latest.schema.references).or(body.references.as_ref());
             self.require_dependencies(subject.context(), references.map_or(&[], Vec::as_slice))?;
         }
-        let has_options = is_forced || format.is_some() || body.has_tag_changes();
         let command = RegisterCommand {
             subject: subject.clone(),
             body,
@@ -61,9 +60,7 @@ impl Handler<'_> {
             is_forced,
             format: format.map(str::to_owned),
         };
-        let command =
-            if has_options { Command::RegisterWithOptions(command) } else { Command::Register(command) };
-        let outcome = self.preview(command).await?;
+        let outcome = self.preview(Command::Register(command)).await?;
         if matches!(outcome, Outcome::Write(_)) {
             if is_alter_required {
                 let reason = "The schema is new, and schema.registry.register.requires.alter is set";
@@ -114,8 +111,7 @@ impl Handler<'_> {
         if let Some(alias) = update.to_config()?.alias.filter(|alias| !alias.is_empty()) {
             require(self.caller, Operation::AlterConfigs, &Subject::new(&alias))?;
         }
-        let has_field_validation = self.caller.store.policy().has_field_validation;
-        self.preview(Command::UpdateConfig { scope: scope.clone(), update, has_field_validation }).await
+        self.preview(Command::UpdateConfig { scope: scope.clone(), update, has_field_validation: true }).await
     }
 
     pub(super) async fn delete_config(self, scope: &Subject) -> Result<Outcome, Error> {

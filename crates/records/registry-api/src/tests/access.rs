@@ -40,7 +40,7 @@ async fn secured() -> Client {
             .unwrap();
     let mut records = vec![
         metadata::cluster(ClusterId::new(1)),
-        metadata::level(Level::ACCESS_CONTROL),
+        metadata::level(Level::HIGHEST),
         metadata::scram("admin", &credential),
     ];
     for (user, operation) in USERS {

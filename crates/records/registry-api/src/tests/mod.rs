@@ -20,7 +20,7 @@ use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use tower_service::Service;
 use vltava_access::ListenerAccess;
-use vltava_registry::{Error, ErrorCode, Planner, Registry, Store, StorePolicy};
+use vltava_registry::{Error, ErrorCode, Planner, Registry, Store};
 use vltava_schemas::SchemaEngine;
 
 use crate::{ApiOptions, CommandPlanner, router};
@@ -35,18 +35,14 @@ struct MemoryStore {
     is_leader_replaced: AtomicBool,
     is_response_lost: AtomicBool,
     is_alter_required: AtomicBool,
-    is_upgrading: AtomicBool,
     catch_ups: AtomicUsize,
     writes: AtomicUsize,
 }
 
 #[async_trait]
 impl Store for MemoryStore {
-    fn policy(&self) -> StorePolicy {
-        StorePolicy {
-            is_alter_required: self.is_alter_required.load(Ordering::Relaxed),
-            has_field_validation: !self.is_upgrading.load(Ordering::Relaxed),
-        }
+    fn is_alter_required(&self) -> bool {
+        self.is_alter_required.load(Ordering::Relaxed)
     }
 
     fn local(&self) -> Option<Arc<Registry>> {

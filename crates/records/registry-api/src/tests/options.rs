@@ -1,5 +1,7 @@
 //! The fields and parameters that change a result.
 
+use vltava_registry::{Config, Subject};
+
 use super::*;
 
 fn pii(path: &str) -> Value {
@@ -30,14 +32,17 @@ async fn tags_are_added_and_propagated_and_never_dropped_silently() {
 }
 
 #[tokio::test]
-async fn validate_fields_is_enforced_once_it_is_set_after_the_upgrade() {
+async fn another_registrys_validate_fields_is_enforced_once_it_is_set_again() {
     let client = Client::new();
     let reserving = |names: &str| {
         with(record(&["a"]), json!({ "metadata": { "properties": { "confluent:reserved": names } } }))
     };
-    client.store.is_upgrading.store(true, Ordering::Relaxed);
-    client.put("/config", json!({ "validateFields": true })).await.ok();
-    client.store.is_upgrading.store(false, Ordering::Relaxed);
+    let unenforced = Config { validate_fields: Some(true), ..Config::default() };
+    let mut registry = client.store.leader.lock().await;
+    for record in registry.update_config(&Subject::new(""), unenforced).unwrap() {
+        registry.apply(&record.key, record.value.as_deref()).unwrap();
+    }
+    drop(registry);
     client.put("/config", json!({ "compatibility": "NONE" })).await.ok();
     client.register("old", reserving("a")).await.ok();
 

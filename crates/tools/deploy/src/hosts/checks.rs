@@ -6,6 +6,7 @@ use super::facts::HostFacts;
 use super::inventory::Node;
 use super::properties::{CONFIG_DIR, Properties};
 use crate::reports::{BrokerDescription, QuorumReport};
+use crate::rollout;
 
 /// Well above the time that an SSH command takes, which the measurement includes.
 const CLOCK_SKEW_MAX_SECONDS: i64 = 60;
@@ -187,7 +188,10 @@ pub fn check_removals(
 /// `version` is the output of `vltava --version`. Up to 0.6, a release's minor version is its highest level.
 pub fn check_release(version: &str, feature_level: u32) -> Option<String> {
     let minor: u32 = version.split(' ').nth(1)?.strip_prefix("0.")?.split('.').next()?.parse().ok()?;
-    (minor <= 6 && minor < feature_level).then(|| {
+    if minor > 6 {
+        return rollout::check_level(feature_level);
+    }
+    (minor < feature_level).then(|| {
         format!("{version} cannot join a cluster at feature level {feature_level}: name a newer release with --binary")
     })
 }
@@ -282,6 +286,12 @@ mod tests {
     fn a_downgrade_is_possible_until_finalization() {
         assert_eq!(check_release("vltava 0.5.0 (8868c27)", 5), None);
         assert!(check_release("vltava 0.5.0 (8868c27)", 6).is_some());
+    }
+
+    #[test]
+    fn an_upgrade_beyond_0_6_0_needs_a_finalized_cluster() {
+        assert_eq!([check_release("vltava 0.6.0", 5), check_release("vltava 0.7.0", 6)], [None, None]);
+        assert!(check_release("vltava 0.7.0", 5).unwrap().contains("upgrade finalize"));
     }
 
     #[test]

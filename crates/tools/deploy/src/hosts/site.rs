@@ -12,7 +12,7 @@ use super::security_dir::{Certificates, SecurityDir, TRUSTSTORE};
 use super::ssh::in_parallel;
 use crate::error::refuse_if_any;
 use crate::program::ProgramOutput;
-use crate::reports::{BrokerList, ClusterReport};
+use crate::reports::BrokerList;
 use crate::rollout::{Cluster, Fleet, Member, ProcessState, Rollout, Scope};
 use crate::{DeployError, DeployResult};
 
@@ -198,7 +198,7 @@ impl<'a> Site<'a> {
         if !has_newcomer || !self.running().any(|host| host.facts.process == ProcessState::Ready) {
             return Ok(());
         }
-        self.feature_level = self.query_feature_level();
+        self.feature_level = self.cluster().feature_level(self.options.progress);
         let Some(level) = self.feature_level else { return Ok(()) };
         let mut problems = Vec::from_iter(
             self.selected().find_map(|host| checks::check_release(host.new_version.as_ref()?, level)),
@@ -216,14 +216,6 @@ impl<'a> Site<'a> {
             }
         }
         refuse_if_any(problems)
-    }
-
-    fn query_feature_level(&self) -> Option<u32> {
-        let report = self.cluster().query::<ClusterReport>("cluster describe");
-        report
-            .inspect_err(|error| self.options.progress.note(format!("the feature level is unknown: {error}")))
-            .ok()?
-            .feature_level()
     }
 
     fn members(&self) -> Vec<Member> {
@@ -316,7 +308,7 @@ impl Fleet for Site<'_> {
         // long as the backup has existed, which this run cannot know of an earlier run's backup.
         let restores_binary = host.new_version.is_some()
             && !host.facts.is_unconfirmed
-            && self.query_feature_level() <= self.feature_level;
+            && self.cluster().feature_level(self.options.progress) <= self.feature_level;
         let report =
             host.ssh.run_script("restore", &[if restores_binary { "all" } else { "keep-binary" }])?;
         let log: String = facts::values(&report, "log").flat_map(|line| ["  ", line, "\n"]).collect();

@@ -6,10 +6,9 @@ use serde::de::DeserializeOwned;
 
 use super::{Fleet, Member, ProcessState};
 use crate::program::ProgramOutput;
-use crate::reports::{BrokerList, HealthReport, StopReport};
-use crate::{DeployError, DeployResult};
+use crate::reports::{BrokerList, ClusterReport, HealthReport, StopReport};
+use crate::{DeployError, DeployResult, Progress};
 
-const EXIT_USAGE: i32 = 2;
 const EXIT_NOT_FOUND: i32 = 3;
 pub const EXIT_UNAVAILABLE: i32 = 5;
 
@@ -51,6 +50,15 @@ impl<'a> Cluster<'a> {
         ask().or_else(|_| ask())
     }
 
+    /// Returns `None`, with a note, if no node reports it.
+    pub fn feature_level(&self, progress: Progress) -> Option<u32> {
+        let report = self.query::<ClusterReport>("cluster describe");
+        report
+            .inspect_err(|error| progress.note(format!("the feature level is unknown: {error}")))
+            .ok()?
+            .feature_level()
+    }
+
     /// Also has a peer call the `probed` brokers at their advertised addresses, because the broker that supplies the list
     /// always reaches itself.
     pub fn list_brokers(&self, probed: &[u32]) -> DeployResult<BrokerList> {
@@ -82,11 +90,7 @@ impl<'a> Cluster<'a> {
         match output.code {
             // A node that has never joined cannot be missed.
             Some(EXIT_NOT_FOUND) if nodes.len() == 1 => Ok(StopReport::default()),
-            // Release 0.2.0 lacks --before-stop.
-            Some(EXIT_USAGE) if nodes.len() == 1 => self.require_health().map(|()| StopReport::default()),
-            Some(EXIT_USAGE) => Err(DeployError::Failed(
-                "the installed release cannot check several nodes together: omit --by-rack".into(),
-            )),
+
             _ => output.parse_json(),
         }
     }

@@ -3,6 +3,8 @@
 mod cluster;
 mod plan;
 
+use vltava_model::Level;
+
 pub use self::cluster::{Cluster, EXIT_UNAVAILABLE};
 use self::plan::{Action, Step};
 pub use self::plan::{Member, ProcessState, Scope};
@@ -41,6 +43,17 @@ pub struct Rollout<'a> {
     /// Lets healthy nodes restart in a cluster that was unhealthy before, because that may be the remedy.
     pub accepts_unhealthy_cluster: bool,
     pub progress: Progress,
+}
+
+/// Why nodes of this release cannot join a cluster at this feature level, if they cannot.
+pub fn check_level(level: u32) -> Option<String> {
+    (level < Level::LOWEST.get()).then(|| {
+        format!(
+            "the cluster is at feature level {level}, and releases after 0.6.0 need level {}: roll out 0.6.0 with that \
+             release's tools first, and run `vltava upgrade finalize`",
+            Level::LOWEST
+        )
+    })
 }
 
 impl Rollout<'_> {

@@ -70,7 +70,7 @@ fn a_forgotten_producer_continues_in_order_at_a_new_leader() {
     // The log of a recreated topic begins in a later epoch, but only from level 7.
     let recreated = alone();
     let mut maybe_recreated = Follower::new(1);
-    maybe_recreated.level = Level::new(6).unwrap();
+    maybe_recreated.level = Level::LOWEST;
     maybe_recreated.assign_led_by(ME, vec![ME], 0);
     for mut leader in [successor(), returned, recreated, maybe_recreated] {
         assert_eq!(leader.pipeline([8, 9]), [RETRY; 2]);

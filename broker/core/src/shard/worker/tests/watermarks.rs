@@ -1,16 +1,12 @@
 //! The high watermark that a follower stores, to defend its records after a restart.
 
-use vltava_metadata::{Image, record};
-use vltava_model::{ClusterId, Level, MetadataOffset};
-
 use super::*;
 
 #[test]
 fn a_match_counts_even_if_the_leader_changes_before_the_first_checkpoint() {
     let mut follower = Follower::new(1);
     let state = follower.worker.state.clone();
-    let records = [record::cluster(ClusterId::new(5)), record::level(Level::REVERT_DETECTION)];
-    state.image.store(Arc::new(Image::empty().replayed(MetadataOffset::ZERO, &records).unwrap()));
+
     follower.assign(1);
     follower.agree();
     follower.get(0..3, 1);

@@ -35,7 +35,7 @@ fn credential(mechanism: ScramMechanism, iterations: u32) -> ScramCredential {
 
 fn image() -> Image {
     let mut image = Image::empty();
-    let records = [record::cluster(ClusterId::new(1)), record::level(Level::ACCESS_CONTROL)];
+    let records = [record::cluster(ClusterId::new(1)), record::level(Level::HIGHEST)];
     image.apply(image.offset(), &records).unwrap();
     image
 }
@@ -44,23 +44,6 @@ fn replay_error(image: &Image, record: MetadataRecord) -> RecordError {
     match image.clone().apply(image.offset(), std::slice::from_ref(&record)) {
         Err(ReplayError::Inconsistent { reason, .. }) => reason,
         other => panic!("{record:?}: {:?}", other.map(|_| ())),
-    }
-}
-
-#[test]
-fn nothing_about_access_is_written_below_its_level() {
-    let mut first = Image::empty();
-    first.apply(first.offset(), &[record::cluster(ClusterId::new(1))]).unwrap();
-    let user = QuotaEntity::Client { user: Some(None), client_id: None };
-    for early in [
-        record::acl(&acl("*")),
-        record::acl_removed(&acl("*")),
-        record::scram("alice", &credential(ScramMechanism::Sha256, 4096)),
-        record::scram_removed("alice", ScramMechanism::Sha256),
-        record::quota(&user, QuotaKey::ProducerByteRate, Some(1.0)),
-        record::login_secret(&[1; 32]),
-    ] {
-        assert!(matches!(replay_error(&first, early), RecordError::TooEarly { .. }));
     }
 }
 

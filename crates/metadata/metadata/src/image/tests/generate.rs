@@ -59,8 +59,8 @@ pub(super) fn records(image: &Image, random: &mut Lcg) -> Vec<MetadataRecord> {
         8 => more_partitions(image, random),
         // A state at the first level is replayed all the same.
         9 if image.level() < Level::HIGHEST && random.below(4) == 0 => vec![record::level(Level::HIGHEST)],
-        10 | 11 if image.level() >= Level::ACCESS_CONTROL => access(image, random),
-        12..=14 if image.level() >= Level::UNDELETE => topic_state(image, random),
+        10 | 11 => access(image, random),
+        12..=14 => topic_state(image, random),
         _ => partition_change(image, random),
     }
 }
@@ -123,7 +123,7 @@ fn new_topic(image: &Image, random: &mut Lcg) -> Vec<MetadataRecord> {
             records.push(record::partition(of, &first_partition(random)));
         }
     }
-    let internal = image.level() >= Level::INTERNAL_TOPICS && random.below(3) == 0;
+    let internal = random.below(3) == 0;
     records.push(record::topic_of_kind(id, &name, internal));
     records
 }
@@ -201,10 +201,8 @@ fn partition_change(image: &Image, random: &mut Lcg) -> Vec<MetadataRecord> {
         let image = first_partition(random);
         (after.replicas, after.directories) = (image.replicas, image.directories);
     }
-    (after.adding, after.removing) = match image.level() >= Level::REASSIGNMENT {
-        true => (random.subset(&after.replicas[1..]), random.subset(&after.replicas[1..])),
-        false => (Vec::new(), Vec::new()),
-    };
+    (after.adding, after.removing) =
+        (random.subset(&after.replicas[1..]), random.subset(&after.replicas[1..]));
     after.isr = random.subset(&after.replicas.clone());
     after.elr = random.subset(&after.replicas.clone());
     after.elr.retain(|node| !after.isr.contains(node));

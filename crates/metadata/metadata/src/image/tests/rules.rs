@@ -114,7 +114,6 @@ fn epochs_of_a_partition_move_by_one() {
     assert_eq!(what(changed(|it| it.partition_epoch = PartitionEpoch::new(2))), "partition epoch");
     assert_eq!(what(changed(|it| it.leader = Some(node(2)))), "leader epoch");
     assert_eq!(what(changed(|it| it.leader = None)), "leader epoch");
-    assert_eq!(what(changed(|it| it.leader_epoch = LeaderEpoch::new(2))), "leader epoch");
     let mut image = image;
     let moved = changed(|it| (it.leader, it.leader_epoch) = (Some(node(2)), LeaderEpoch::new(1)));
     image.apply(image.offset(), &[moved]).unwrap();
@@ -122,10 +121,10 @@ fn epochs_of_a_partition_move_by_one() {
 }
 
 #[test]
-fn a_leader_epoch_can_jump_forward_once_the_level_allows_it() {
+fn a_leader_epoch_can_jump_forward() {
     let mut image = image();
     let jump = changed(|it| it.leader_epoch = LeaderEpoch::new(9));
-    image.apply(image.offset(), &[record::level(Level::EPOCH_JUMPS), jump]).unwrap();
+    image.apply(image.offset(), &[jump]).unwrap();
     let back = changed(|it| it.partition_epoch = PartitionEpoch::new(2));
     assert!(matches!(replay_error(&image, back), RecordError::Epoch { what: "leader epoch", .. }));
 }
@@ -312,16 +311,13 @@ fn an_old_snapshot_is_refused() {
 }
 
 #[test]
-fn the_feature_level_only_rises_and_what_it_allows_comes_after_it() {
+fn the_feature_level_only_rises() {
     let mut image = image();
     assert_eq!(image.level(), Level::FIRST);
     let internal = record::topic_of_kind(TopicId::new(8), "__consumer_offsets", true);
-    assert!(matches!(replay_error(&image, internal.clone()), RecordError::TooEarly { .. }));
     let group = ConfigTarget::Group("billing".into());
     let config = record::config(&group, "consumer.session.timeout.ms", Some("50000"));
-    assert!(matches!(replay_error(&image, config.clone()), RecordError::TooEarly { .. }));
     let moves = changed(|it| it.removing = nodes(&[3]));
-    assert!(matches!(replay_error(&image, moves.clone()), RecordError::TooEarly { .. }));
     // Release 0.1.0 reads this kind of record, which therefore can't set any other level.
     image.apply(image.offset(), &[record::level(Level::FIRST)]).unwrap();
     assert!(matches!(replay_error(&image, record::feature(METADATA_VERSION, 2)), RecordError::Epoch { .. }));
@@ -354,7 +350,7 @@ fn an_unknown_level_names_the_release_that_it_needs() {
 }
 
 #[test]
-fn a_deleted_topic_is_kept_only_from_its_feature_level_on() {
+fn a_deleted_topic_keeps_its_id_and_frees_its_name() {
     let mut image = image();
     let deletion = crate::Deletion {
         offset: image.offset(),
@@ -363,8 +359,6 @@ fn a_deleted_topic_is_kept_only_from_its_feature_level_on() {
         configs: Default::default(),
     };
     let deleted = record::topic_state(TOPIC, "t", Some(&deletion), &[]);
-    assert!(matches!(replay_error(&image, deleted.clone()), RecordError::TooEarly { .. }));
-    image.apply(image.offset(), &[record::level(vltava_model::Level::UNDELETE)]).unwrap();
     let restored = record::topic_state(TOPIC, "t", None, &[]);
     assert!(matches!(replay_error(&image, restored.clone()), RecordError::Missing(_)));
     let changes = image.apply(image.offset(), &[deleted]).unwrap().local_changes(node(2));
