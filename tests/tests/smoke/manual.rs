@@ -6,8 +6,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The folders with the product's source code.
-const SOURCES: [&str; 8] =
-    ["broker", "cli", "client", "console", "controller", "crates", "raft-store", "server"];
+const SOURCES: [&str; 9] =
+    ["admin", "broker", "cli", "client", "console", "controller", "crates", "raft-store", "server"];
 
 /// These have the prefix `vltava_`, but are no metrics.
 const LOG_TARGETS: [&str; 1] = ["audit"];
@@ -136,7 +136,7 @@ fn every_metric_is_explained() {
     };
     let explained = names(&page, '`');
     // The internal SQL functions and the loggers have the same prefix.
-    let others = ["crates/tools/query", "crates/nodes/node/src/telemetry"].map(|folder| root().join(folder));
+    let others = ["admin/query", "crates/nodes/node/src/telemetry"].map(|folder| root().join(folder));
     let counted = names(&code_of(|source| !others.iter().any(|folder| source.starts_with(folder))), '"');
     let differ: Vec<_> = explained.symmetric_difference(&counted).collect();
     assert!(differ.is_empty(), "either in the code or on the page: {differ:#?}");
