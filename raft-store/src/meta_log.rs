@@ -1,6 +1,6 @@
 //! The trait of a durable Raft log, independent of openraft and of sled.
 //!
-//! The store on top (`store.rs`) and the tests know only this trait, so another log, or one in memory for
+//! The store on top (`store/`) and the tests know only this trait, so another log, or one in memory for
 //! simulations, can take sled's place. It stores bytes; the entries' content is opaque.
 
 use std::io;

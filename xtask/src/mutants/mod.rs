@@ -3,7 +3,7 @@
 //! One build contains them all (the model's feature `seeded-bugs`); an environment variable enables one when
 //! a harness starts. A harness finds a bug if it fails with it, and passes without.
 
-#[path = "../../crates/foundations/model/src/seeded/bugs.rs"]
+#[path = "../../../crates/foundations/model/src/seeded/bugs.rs"]
 mod bugs;
 mod plan;
 
