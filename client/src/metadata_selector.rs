@@ -116,7 +116,6 @@ mod tests {
     #[test]
     fn a_possibly_stale_list_is_the_last_resort() {
         let mut selector = MetadataSelector::new(0, &[]);
-
         assert_eq!(selector.offer(Ok(response(5, None, true))), None);
         assert_eq!(selector.offer(Ok(response(4, None, true))), None);
         assert!(selector.has_fallback());

@@ -37,7 +37,7 @@ use crate::raft::log_repair::SnapshotSources;
 use crate::raft::membership::Members;
 use crate::raft::network::{Network, SNAPSHOT_CHUNK_BYTES};
 use crate::raft::peers::Peers;
-use crate::raft::{Raft, discovery, formation, heartbeats, observer};
+use crate::raft::{Raft, discovery, formation, heartbeats, leader_level, observer};
 use crate::services::access::AccessService;
 use crate::services::admin::AdminService;
 use crate::services::controller::ControllerService;
@@ -313,6 +313,7 @@ impl Components {
                 formation::form(raft.clone(), local.clone(), peers.clone(), voters, mark_used),
             ),
             spawn_critical(fatal(), heartbeats::run(raft.clone(), settings.heartbeat_interval)),
+            spawn_critical(fatal(), leader_level::check(peers.clone(), self.leader_state.clone(), fatal())),
             spawn_critical(fatal(), writer.run()),
             spawn_critical(fatal(), maintenance),
             spawn_critical(

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use vltava_model::locking::MutexExt;
-use vltava_model::{DirectoryId, MetadataOffset, NodeId, TopicPartition};
+use vltava_model::{DirectoryId, Level, MetadataOffset, NodeId, TopicPartition};
 use vltava_proto::v1::DescribeHealingResponse;
 use vltava_raft_store::{LogCloser, Position, VoterId};
 
@@ -136,8 +136,11 @@ impl ControllerHandle {
         let leader_state = self.leader_state.borrow();
         match leader_state.leadership {
             Leadership::Unknown => Err("no leader of the controller quorum is known".into()),
-            Leadership::Following { .. } | Leadership::Leading if self.is_cluster_formed() => Ok(()),
-            Leadership::Following { .. } | Leadership::Leading => Err("the cluster is not formed yet".into()),
+            _ if !self.is_cluster_formed() => Err("the cluster is not formed yet".into()),
+            _ if self.local.published.image().level() < Level::LOWEST => {
+                Err("the cluster's data is not upgraded yet".into())
+            }
+            Leadership::Following { .. } | Leadership::Leading => Ok(()),
         }
     }
 

@@ -39,7 +39,6 @@ pub(crate) fn warnings(conditions: &[BrokerCondition]) -> Vec<Problem> {
         let failing = broker.signing_keys.iter().filter(|keys| !keys.error.is_empty() && !is_refusing(keys));
         warnings.extend(failing.map(|keys| unreadable(broker.broker_id, keys)));
     }
-
     if let Some(count @ 1..) = conditions.iter().map(|it| it.inactive_group_acls).max() {
         let remedy = "set the cluster config sasl.oauthbearer.groups.claim.name, and add any ACL that `vltava acls list` \
                       shows for User:Group:NAME again for Group:NAME before you remove it";

@@ -240,7 +240,6 @@ fn read_target(
         ConfigTarget::Topic(_) => Ok((target, Some(ConfigScope::Topic))),
         ConfigTarget::Broker(_) => Ok((target, Some(ConfigScope::Broker))),
         ConfigTarget::Cluster => Ok((target, Some(ConfigScope::Cluster))),
-
         ConfigTarget::Group(id) if id.len() > MAX_GROUP_BYTES => Err(Refusal::new(
             ErrorCode::InvalidRequest,
             format!("a group id can have at most {MAX_GROUP_BYTES} bytes"),

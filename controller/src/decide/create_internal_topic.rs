@@ -24,7 +24,6 @@ pub fn decide(
 ) -> Result<Decision<CreateInternalTopicResponse>, Refusal> {
     view.check_epoch(NodeId::new(request.broker_id), BrokerEpoch::new(request.broker_epoch))?;
     let name = &request.name;
-
     if !topic_name::RESERVED.contains(&name.as_str()) && name != schema_registry::TOPIC {
         let what = format!("{name} is not the name of an internal topic");
         return Err(Refusal::new(ErrorCode::InvalidRequest, what));

@@ -6,6 +6,7 @@ pub(crate) mod discovery;
 pub(crate) mod elections;
 pub(crate) mod formation;
 pub(crate) mod heartbeats;
+pub(crate) mod leader_level;
 pub(crate) mod leadership;
 pub(crate) mod local_node;
 pub(crate) mod log_repair;

@@ -8,9 +8,13 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
+use vltava_metadata::METADATA_VERSION;
 use vltava_model::locking::MutexExt;
+use vltava_proto::v1::admin_client::AdminClient;
 use vltava_proto::v1::controller_client::ControllerClient;
-use vltava_proto::v1::{IdentifyRequest, IdentifyResponse, ObserveRequest, ObserveResponse};
+use vltava_proto::v1::{
+    DescribeClusterRequest, IdentifyRequest, IdentifyResponse, ObserveRequest, ObserveResponse,
+};
 use vltava_transport::Dialer;
 
 use super::addresses::Addresses;
@@ -79,6 +83,13 @@ impl Peers {
             Ok(response) => Ok(response?.into_inner()),
             Err(_) => Err(Status::deadline_exceeded("no answer in time")),
         }
+    }
+
+    /// The cluster's feature level, if the controller at `address` is active and responds.
+    pub(crate) async fn feature_level(&self, address: &str, limit: Duration) -> Option<u32> {
+        let mut client = AdminClient::new(self.channel(address).ok()?);
+        let response = tokio::time::timeout(limit, client.describe_cluster(DescribeClusterRequest {})).await;
+        response.ok()?.ok()?.get_ref().features.get(METADATA_VERSION).copied()
     }
 
     /// Asks concurrently; the responses are in the order of the addresses.

@@ -147,7 +147,7 @@ impl Writer {
                 Resignation
             })?;
         self.decide_internal(term, active_term, |_| Ok(vec![raise])).await?;
-        tracing::info!(from = %image.level(), to = %Level::LOWEST, "the cluster's data is upgraded");
+        tracing::warn!(from = %image.level(), to = %Level::LOWEST, "the cluster's data is upgraded: releases before 0.6.0 can no longer open it");
         Ok(())
     }
 

@@ -46,8 +46,10 @@ fn a_cluster_with_older_data_is_upgraded_only_with_consent_and_can_go_back_until
     let earlier = PathBuf::from(std::env::var_os("VLTAVA_EARLIER_BIN").expect("VLTAVA_EARLIER_BIN is set"));
     for old_level in 1..=5 {
         let fixture = Fixture::of(&format!("0.{old_level}.0"), "killed-wal");
-        let mut cluster = fixture
-            .prepare(ClusterOptions { nodes: vec![Role::Both, Role::Broker, Role::Broker], ..one_node() });
+        let mut cluster = fixture.prepare(ClusterOptions {
+            nodes: vec![Role::Both, Role::Broker, Role::Broker, Role::Controller],
+            ..one_node()
+        });
         fixture.install(&cluster);
         let start_earlier = |cluster: &mut Cluster, ids: &[u32]| {
             for id in ids {
@@ -58,7 +60,7 @@ fn a_cluster_with_older_data_is_upgraded_only_with_consent_and_can_go_back_until
             cluster.wait_ready();
             assert_eq!(level(cluster), old_level);
         };
-        start_earlier(&mut cluster, &[1, 2, 3]);
+        start_earlier(&mut cluster, &[1, 2, 3, 4]);
         let records = values(&cluster, "plain");
         cluster.cli(&["topics", "create", "later", "--replica-assignment", "2"]).ok();
         cluster.cli_with(&["produce", "later"], b"kept\n").ok();
@@ -66,13 +68,15 @@ fn a_cluster_with_older_data_is_upgraded_only_with_consent_and_can_go_back_until
         // A rolling upgrade, and then one with all nodes stopped.
         cluster.kill(2);
         assert_refuses(&mut cluster, 2, 79, "upgrade finalize");
+        cluster.kill(4);
+        assert_refuses(&mut cluster, 4, 78, "upgrade finalize");
         cluster.kill(1);
         cluster.kill(3);
         assert_refuses(&mut cluster, 1, 78, "--upgrade-data");
         start_earlier(&mut cluster, &[1, 2]);
         assert_eq!([values(&cluster, "plain"), values(&cluster, "later")], [&records, "kept\n"]);
 
-        // Broker 3 is lost, and broker 2 starts before its controller.
+        // Nodes 3 and 4 are lost, and broker 2 starts before its controller.
         cluster.kill(1);
         cluster.restart(2);
         cluster.spawn_with(1, &["--upgrade-data"]);

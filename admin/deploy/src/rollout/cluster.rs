@@ -90,7 +90,6 @@ impl<'a> Cluster<'a> {
         match output.code {
             // A node that has never joined cannot be missed.
             Some(EXIT_NOT_FOUND) if nodes.len() == 1 => Ok(StopReport::default()),
-
             _ => output.parse_json(),
         }
     }

@@ -226,7 +226,6 @@ async fn session(
                 last_message = Instant::now();
                 let message = message?;
                 if let controller_message::Message::Heartbeat(reply) = &message
-
                 {
                     if let Some(sent_ms) = reply.heartbeat_sent_ms {
                         round_trips.record(sent_ms, elapsed_ms(began));

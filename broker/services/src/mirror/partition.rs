@@ -46,7 +46,6 @@ pub(super) struct PartitionTask {
     status: Arc<Mutex<PartitionStatus>>,
     /// When the copy of an empty log began. It cannot need tombstones that were removed before.
     empty_at: Option<Instant>,
-
     suspicious_since: Option<Instant>,
 }
 

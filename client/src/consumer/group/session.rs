@@ -97,7 +97,6 @@ pub(super) struct Session {
     coordinator: Option<NodeId>,
     /// Rotates through the brokers while no coordinator is known.
     turn: usize,
-
     backoff: Backoff,
     retry_wait: Option<Wait>,
 }

@@ -136,7 +136,6 @@ fn inconsistent_configs_are_refused_whichever_is_changed() {
 #[test]
 fn groups_have_configs_of_their_own() {
     let set = |name: &str| request(ConfigResource::Group, "billing", &[(name, "50000")], &[]);
-
     let mut cluster = Cluster::new();
     assert_eq!(code(&cluster, &set("retention.ms")), ErrorCode::InvalidConfig);
     for id in ["", &"g".repeat(1 << 15)] {

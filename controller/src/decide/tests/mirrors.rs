@@ -308,7 +308,6 @@ fn a_cut_is_made_once_in_one_entry_with_its_epoch_and_outlives_the_mirror_state(
 fn missed_tombstones_outlast_a_resume_and_a_failover() {
     let (mut cluster, orders) = following();
     let report = Change::MissedTombstones(orders.to_wire());
-
     change(&mut cluster, report).unwrap();
     for state in [Paused, Following, Stopped, Promoted, Stopped, Following] {
         let step = MirrorTransition {

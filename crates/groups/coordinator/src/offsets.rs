@@ -40,7 +40,6 @@ pub struct OffsetAndMetadata {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SourceOffset {
     pub offset: Offset,
-
     /// Set on a former primary's own offset until the source is seen to have one. `offset` is the local one then.
     pub is_assumed: bool,
 }

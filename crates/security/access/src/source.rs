@@ -20,7 +20,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct KeySource {
     location: Location,
     pub web: WebOptions,
-
     /// A bearer token for the provider. It is read for each request, because Kubernetes rotates it.
     pub token_file: Option<PathBuf>,
 }

@@ -14,7 +14,7 @@ use vltava_metadata::{
 };
 use vltava_model::configs::{ClusterConfig, TopicConfig};
 use vltava_model::racks::BrokerRacks;
-use vltava_model::{BrokerEpoch, LevelRange, MetadataOffset, NodeId, TopicId, TopicPartition};
+use vltava_model::{BrokerEpoch, MetadataOffset, NodeId, TopicId, TopicPartition};
 use vltava_proto::v1::{MetadataRecord, MetadataSnapshot};
 
 use crate::configs;
@@ -63,8 +63,7 @@ enum ReconcilerPhase {
 enum ReconcileError {
     #[error("cannot follow the metadata log: {0}")]
     Metadata(String),
-    #[error("this broker can't join the cluster: {0}")]
-    Level(String),
+
     /// The broker is shutting down.
     #[error("a shard has closed its logs")]
     ShardClosed,
@@ -107,9 +106,7 @@ impl Reconciler {
                 Err(error @ ReconcileError::Metadata(_)) => {
                     return (self.state.options.fatal)(FatalReason::Metadata, error.to_string());
                 }
-                Err(error @ ReconcileError::Level(_)) => {
-                    return (self.state.options.fatal)(FatalReason::FeatureLevel, error.to_string());
-                }
+
                 Err(ReconcileError::ShardClosed) => break,
             }
         }
@@ -163,10 +160,6 @@ impl Reconciler {
         let ReconcilerPhase::CatchingUp { target: Some(target) } = self.phase else { return Ok(()) };
         if self.image.offset() < target {
             return Ok(());
-        }
-        // Only a controller of release 0.1.0 admits this broker at such a level.
-        if let Some(problem) = LevelRange::SUPPORTED.incompatibility(self.image.level()) {
-            return Err(ReconcileError::Level(problem));
         }
         let all = Delta::between(Image::empty(), self.image.clone());
         self.state.directories.choose_copies(&self.image, self.state.node_id);

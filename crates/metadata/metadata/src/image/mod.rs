@@ -199,7 +199,6 @@ impl Image {
             Record::TopicState(record) => self.replay_topic_state(record, source),
             Record::Partition(record) => {
                 let level = self.level();
-
                 if record.is_growing && level < Level::REPLICA_GROWTH {
                     let what = "a partition that gains replicas";
                     return Err(RecordError::TooEarly { what, needs: Level::REPLICA_GROWTH, level });
@@ -208,7 +207,6 @@ impl Image {
             }
             Record::Config(record) => {
                 let target = ConfigTarget::from_record(record)?;
-
                 if let ConfigTarget::Topic(name) = &target
                     && self.topics.id_of(name).is_none()
                 {

@@ -6,7 +6,6 @@ use super::*;
 fn a_match_counts_even_if_the_leader_changes_before_the_first_checkpoint() {
     let mut follower = Follower::new(1);
     let state = follower.worker.state.clone();
-
     follower.assign(1);
     follower.agree();
     follower.get(0..3, 1);
