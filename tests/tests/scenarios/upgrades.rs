@@ -62,8 +62,8 @@ fn a_cluster_with_older_data_is_upgraded_only_with_consent_and_can_go_back_until
         };
         start_earlier(&mut cluster, &[1, 2, 3, 4]);
         let records = values(&cluster, "plain");
-        cluster.cli(&["topics", "create", "later", "--replica-assignment", "2"]).ok();
-        cluster.cli_with(&["produce", "later"], b"kept\n").ok();
+        cluster.cli(&["topics", "create", "added", "--replica-assignment", "2"]).ok();
+        cluster.cli_with(&["produce", "added"], b"kept\n").ok();
 
         // A rolling upgrade, and then one with all nodes stopped.
         cluster.kill(2);
@@ -74,7 +74,7 @@ fn a_cluster_with_older_data_is_upgraded_only_with_consent_and_can_go_back_until
         cluster.kill(3);
         assert_refuses(&mut cluster, 1, 78, "--upgrade-data");
         start_earlier(&mut cluster, &[1, 2]);
-        assert_eq!([values(&cluster, "plain"), values(&cluster, "later")], [&records, "kept\n"]);
+        assert_eq!([values(&cluster, "plain"), values(&cluster, "added")], [&records, "kept\n"]);
 
         // Nodes 3 and 4 are lost, and broker 2 starts before its controller.
         cluster.kill(1);
@@ -82,7 +82,7 @@ fn a_cluster_with_older_data_is_upgraded_only_with_consent_and_can_go_back_until
         cluster.spawn_with(1, &["--upgrade-data"]);
         cluster.wait_ready();
         assert_eq!(level(&cluster), 6);
-        assert_eq!([values(&cluster, "plain"), values(&cluster, "later")], [&records, "kept\n"]);
+        assert_eq!([values(&cluster, "plain"), values(&cluster, "added")], [&records, "kept\n"]);
     }
 }
 

@@ -8,7 +8,7 @@ use prost::Message;
 use vltava_broker_core::remote_store::RemoteStore;
 use vltava_broker_core::requests::Caller;
 use vltava_broker_core::state::BrokerState;
-use vltava_model::{StoreId, TopicId};
+use vltava_model::{ErrorCode, Refusal, StoreId, TopicId};
 use vltava_proto::v1::Catalog;
 use vltava_remote_log::catalog::Catalogs;
 use vltava_remote_log::{identity, layout};
@@ -33,6 +33,17 @@ pub async fn claim(
         return Ok(());
     }
     let partitions = survey.compare_all().await?;
+    // Only a leader's log shows that a manifest is too old, and all brokers may just be starting.
+    for of in partitions.iter().map(|it| it.partition) {
+        if survey.partition(of).leader.is_none() && state.topic_config(of.topic).tiering.is_enabled() {
+            let message = format!(
+                "{}-{} has no leader to compare the store with: start its brokers, or run `vltava store adopt`",
+                survey.topic_name(of),
+                of.partition
+            );
+            return Err(Refusal::new(ErrorCode::LeaderNotAvailable, message).into());
+        }
+    }
     if let Some(error) = partitions.iter().find_map(|partition| survey.error_of(partition)) {
         return Err(error);
     }
