@@ -64,9 +64,13 @@ fn a_secured_cluster_secures_its_registry() {
 }
 
 #[test]
-fn a_kafka_listener_with_the_registrys_name_is_no_registry() {
-    let kafka = &["SCHEMA_REGISTRY"];
-    let cluster = Cluster::with(ClusterOptions { kafka, has_registry: false, ..options(&[Role::Both]) });
+fn a_disabled_registry_leaves_its_listener_to_kafka_clients() {
+    let cluster = Cluster::with(ClusterOptions {
+        kafka: &["SCHEMA_REGISTRY"],
+        extra: "schema.registry.enable = false".into(),
+        has_registry: false,
+        ..options(&[Role::Both])
+    });
     let port = cluster.node(1).kafka[0];
     let metadata = Connection::open(port).unwrap().call(9, &MetadataRequest::default()).unwrap();
     assert_eq!(metadata.brokers[0].port, i32::from(port));
