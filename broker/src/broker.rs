@@ -24,9 +24,9 @@ use vltava_broker_core::shard::worker::Worker;
 use vltava_broker_core::shard::{MAINTENANCE_INTERVAL, Shards};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_core::{configs, directory_mover, disk_reports, scrubber};
+use vltava_broker_groups::groups::{GroupCoordinators, consumed};
 use vltava_broker_grpc::listener::GrpcListeners;
-use vltava_broker_services::groups::{GroupCoordinators, consumed};
-use vltava_broker_services::schema_registry::SchemaRegistry;
+use vltava_broker_registry::SchemaRegistry;
 use vltava_broker_services::services::Services;
 use vltava_node::metrics::Sample;
 use vltava_proto::v1::{AssignDirectoriesRequest, DirectoryAssignment};
@@ -34,7 +34,7 @@ use vltava_threads::{JoinHandle, Notifier, queue};
 use vltava_transport::{ConnectionLimits, Listener};
 
 use crate::kafka_listeners::KafkaListeners;
-use crate::samples;
+use crate::{features, samples};
 
 /// How long in-flight requests get to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -65,6 +65,7 @@ pub enum HandOver {
 pub struct BrokerHandle {
     state: Arc<BrokerState>,
     services: Services,
+    schema_registry: Arc<SchemaRegistry>,
     grpc: GrpcListeners,
     kafka: KafkaListeners,
     shards: Shards,
@@ -114,7 +115,8 @@ impl Broker {
         spawn(Box::pin(damage::run(state.clone())));
         spawn(Box::pin(repair_sources::run(state.clone())));
         spawn(Box::pin(deleted_topics::run(state.clone())));
-        let services = Services::new(state.clone());
+        let schema_registry = Arc::new(SchemaRegistry::new(state.clone()));
+        let services = features::services(&state, schema_registry.clone());
         spawn(Box::pin(maintain(services.groups.clone(), shards.clone())));
         spawn(Box::pin(watch_directories(state.clone(), shards.clone())));
         spawn(Box::pin(save_watermarks(state.clone())));
@@ -130,12 +132,13 @@ impl Broker {
         spawn(Box::pin(crate::sampler::run(services.clone())));
         let permanent_tasks = tasks.len();
         let (stopping, stop) = watch::channel(false);
-        let grpc = GrpcListeners::new(services.clone());
+        let grpc = GrpcListeners::new(&services);
         tasks.spawn(grpc.serve(listener, Box::pin(stopped(stop))));
         let kafka = KafkaListeners::new(services.clone());
         Ok(BrokerHandle {
             state,
             services,
+            schema_registry,
             grpc,
             kafka,
             shards,
@@ -368,7 +371,7 @@ impl BrokerHandle {
     }
 
     pub fn schema_registry(&self) -> &Arc<SchemaRegistry> {
-        &self.services.schema_registry
+        &self.schema_registry
     }
 
     /// The connection slots for another listener of clients. It shares those of the Kafka listeners, which leave

@@ -6,8 +6,10 @@ use vltava_broker_core::connections;
 use vltava_broker_core::shard::Shards;
 use vltava_broker_core::shard::handle::ShardHandle;
 use vltava_broker_core::state::BrokerState;
+use vltava_broker_groups::limits;
+use vltava_broker_queues::{queues, schedules};
+use vltava_broker_services::limit_usage;
 use vltava_broker_services::services::Services;
-use vltava_broker_services::{limit_usage, limits, mirror, mirror_control, queues, schedules, tiering};
 use vltava_commitlog::durability::JournalMetricsSnapshot;
 use vltava_node::metrics::{MetricValue, Sample};
 use vltava_storage::FilePoolMetrics;
@@ -65,12 +67,9 @@ pub fn all(services: &Services, shards: &Shards) -> Vec<Sample> {
     samples.extend(services.groups.lags.load().samples(state.clock.now_ms()));
     samples.extend(services.groups.open_dead_letters.load().samples(state));
     samples.extend(queues::metrics::samples(&services.queues));
-    samples.extend(mirror_control::local_status::samples(&services.mirror_control));
     samples.extend(schedules::status::samples(&services.schedules));
-    samples.extend(mirror::samples(&services.mirrors));
-    samples.extend(services.schema_registry.status.samples(state));
-    samples.extend(tiering::status::samples(state));
     samples.extend(services.transactions.open.load().samples(state.clock.now_ms()));
+    samples.extend(services.features.iter().flat_map(|feature| feature.samples()));
     samples.extend(limits::samples(&limit_usage::collect(services)));
     samples.extend(file_samples(&state.directories.file_metrics()));
     samples.extend(connections::samples(&state.connection_limits));
@@ -129,11 +128,6 @@ fn memory_samples(state: &BrokerState) -> Vec<Sample> {
     let indexes = state.directories.index_cache();
     let windows = &state.grpc_windows;
     vec![
-        Sample::gauge(
-            "vltava_pubsub_memory_bytes",
-            "Memory of the records that this broker relays for publishers and subscribers.",
-            state.relay_memory.used_bytes() as f64,
-        ),
         Sample::gauge("vltava_index_cache_bytes", "Memory of segment indexes.", indexes.used_bytes() as f64),
         Sample::gauge(
             "vltava_index_cache_max_bytes",

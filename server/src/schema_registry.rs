@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use vltava_access::{Caller, ListenerAccess};
 use vltava_broker::BrokerHandle;
-use vltava_broker_services::schema_registry::RegistryApi;
+use vltava_broker_registry::RegistryApi;
 use vltava_proto::v1::{CallSchemaRegistryRequest, CallSchemaRegistryResponse};
 use vltava_registry_api::{Api, ApiOptions, ClusterIdSource, CommandPlanner, Observer};
 use vltava_schemas::SchemaEngine;

@@ -62,10 +62,26 @@ const GRAPH: &[(&str, &[&str])] = &[
     ),
     ("broker/core", &[]),
     ("broker/testing", &["broker-core"]),
-    ("broker/services", &["broker-core", "broker-testing"]),
-    ("broker/kafka", &["broker-services", "broker-core", "broker-testing"]),
-    ("broker/grpc", &["broker-services", "broker-core", "broker-testing"]),
-    ("broker", &["broker-grpc", "broker-kafka", "broker-services", "broker-core"]),
+    ("broker/groups", &["broker-core", "broker-testing"]),
+    ("broker/queues", &["broker-groups", "broker-core", "broker-testing"]),
+    ("broker/services", &["broker-queues", "broker-groups", "broker-core", "broker-testing"]),
+    ("broker/kafka", BELOW_LISTENERS),
+    ("broker/grpc", BELOW_LISTENERS),
+    ("broker/gateway", &["broker-grpc"]),
+    ("broker/registry", &["broker-grpc"]),
+    ("broker/tiering", &["broker-registry", "broker-grpc"]),
+    ("broker/mirroring", &["broker-tiering", "broker-registry", "broker-grpc", "mirror", "kafka-client"]),
+    (
+        "broker",
+        &[
+            "broker-mirroring",
+            "broker-tiering",
+            "broker-registry",
+            "broker-gateway",
+            "broker-grpc",
+            "broker-kafka",
+        ],
+    ),
     ("client", &["web", "client-config", "transport", "proto", "model"]),
     ("admin/backup", &["client", "mirror", "registry", "remote-log", "commitlog", "proto", "model"]),
     ("admin/migration", &["kafka-client", "mirror", "registry", "schedule", "metadata", "proto", "model"]),
@@ -117,7 +133,7 @@ const GRAPH: &[(&str, &[&str])] = &[
             "schemas",
             "client",
             "broker",
-            "broker-services",
+            "broker-registry",
             "broker-core",
             "controller",
             "access",
@@ -148,7 +164,8 @@ const GRAPH: &[(&str, &[&str])] = &[
             "telemetry",
             "history",
             "broker-grpc",
-            "broker-services",
+            "broker-groups",
+            "broker-queues",
             "coordinator",
             "registry",
             "schedule",
@@ -217,15 +234,17 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("xtask", &["node"]),
 ];
 
+/// What the listeners may depend on. So may every crate that may depend on the gRPC listener.
+const BELOW_LISTENERS: &[&str] =
+    &["broker-services", "broker-queues", "broker-groups", "broker-core", "broker-testing"];
+
 /// What every crate of the broker may depend on, in addition to its entry in the graph.
 const BELOW_BROKER: &[&str] = &[
     "telemetry",
     "access",
     "registry",
     "kafka",
-    "kafka-client",
     "coordinator",
-    "mirror",
     "schedule",
     "filter",
     "remote-log",
@@ -260,6 +279,11 @@ fn check_crate(root: &Path, folder: &str, allowed: &[&str]) -> Vec<String> {
             // A crate's tests may depend on the crate itself to enable a feature.
             .filter(|edge| edge != name && edge != "features" && !allowed.contains(&edge.as_str()))
             .filter(|edge| !(folder.starts_with("broker") && BELOW_BROKER.contains(&edge.as_str())))
+            .filter(|edge| {
+                !(folder.starts_with("broker")
+                    && allowed.contains(&"broker-grpc")
+                    && BELOW_LISTENERS.contains(&edge.as_str()))
+            })
             .map(|edge| format!("{}: this crate may not depend on vltava-{edge}", path.display()))
             .collect(),
         Err(error) => vec![format!("{}: {error}", path.display())],

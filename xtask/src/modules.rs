@@ -7,10 +7,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-const LAYERED_SOURCES: [&str; 2] = ["broker/core/src", "broker/services/src"];
+const LAYERED_SOURCES: [&str; 2] = ["broker/core/src", "broker/groups/src"];
 /// These are checked for cycles only.
-const OTHER_SOURCES: [&str; 5] =
-    ["broker/kafka/src", "broker/grpc/src", "broker/src", "server/src", "cli/commands/src"];
+const OTHER_SOURCES: &[&str] = &[
+    "broker/queues/src",
+    "broker/services/src",
+    "broker/kafka/src",
+    "broker/grpc/src",
+    "broker/gateway/src",
+    "broker/registry/src",
+    "broker/tiering/src",
+    "broker/mirroring/src",
+    "broker/src",
+    "server/src",
+    "cli/commands/src",
+];
 
 /// The layers, lowest first. A module imports modules of its own layer and of lower ones. A submodule that is
 /// listed separately is lower than the rest of its folder: it is the interface that others use to talk to the
@@ -59,17 +70,13 @@ const LAYERS: &[&[&str]] = &[
     &["connectivity", "replication", "quorum"],
     &["directory_mover", "disk_reports", "requests", "scrubber"],
     &["supervisor"],
-    &["coordinators", "idempotent_append", "limits", "mirror"],
+    &["coordinators", "limits"],
     &["groups"],
-    &["queues", "schedules", "schema_registry", "tiering", "transactions"],
-    &["backup", "compaction"],
-    &["mirror_control"],
-    &["services"],
-    &["limit_usage", "partition_growth"],
+    &["transactions"],
 ];
 
 pub fn check(root: &Path) -> Vec<String> {
-    LAYERED_SOURCES.into_iter().chain(OTHER_SOURCES).flat_map(|sources| check_crate(root, sources)).collect()
+    LAYERED_SOURCES.iter().chain(OTHER_SOURCES).flat_map(|sources| check_crate(root, sources)).collect()
 }
 
 fn check_crate(root: &Path, sources: &str) -> Vec<String> {

@@ -17,6 +17,7 @@
 //! | [`quorum`] | the session with the active controller, the metadata follower, ISR changes |
 //! | [`requests`] | requests of clients, independent of the protocol |
 //! | [`peers`], [`retry`] | the router for calls to other brokers, and the retry policy |
+//! | [`supervisor`] | starts and stops per-partition tasks |
 //! | [`scrubber`] | the background search for damage in logs |
 //! | [`cluster_time`], [`clock`] | the time that retention uses |
 //! | [`shard_calls`] | detection of shards that wait for a hanging disk |
@@ -62,6 +63,7 @@ pub mod scrubber;
 pub mod shard;
 pub mod shard_calls;
 pub mod state;
+pub mod supervisor;
 pub mod tier_state;
 pub mod wake_set;
 

@@ -71,6 +71,12 @@ pub struct TierStatus {
     pub lost: Option<LostSegment>,
 }
 
+impl TierStatus {
+    pub fn unsaved_age_ms(&self, now_ms: i64) -> u64 {
+        self.unsaved_since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms).max(0).cast_unsigned())
+    }
+}
+
 /// The first segment that the store has lost, and whose only copies are those on the disks.
 #[derive(Clone, Debug)]
 pub struct LostSegment {

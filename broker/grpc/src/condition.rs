@@ -10,13 +10,11 @@ use vltava_broker_core::cluster_time::HoldReason;
 use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, disks, may};
 use vltava_broker_core::state::BrokerState;
+use vltava_broker_queues::queues::dead_letters::rounds;
+use vltava_broker_queues::queues::status;
+use vltava_broker_queues::schedules;
 use vltava_broker_services::limit_usage;
-use vltava_broker_services::mirror_control::local_status;
-use vltava_broker_services::queues::dead_letters::rounds;
-use vltava_broker_services::queues::status;
-use vltava_broker_services::schedules;
 use vltava_broker_services::services::Services;
-use vltava_broker_services::tiering;
 use vltava_metadata::BrokerState as RegistrationState;
 use vltava_model::{ErrorCode, LevelRange, NodeId, Refusal, TopicPartition};
 use vltava_proto::v1;
@@ -112,7 +110,7 @@ async fn describe(
         let may_describe = |resource: Resource<'_>| may(caller, Operation::Describe, &resource);
         broker.abandoned_groups.retain(|it| may_describe(Resource::Group(&it.group_id)));
         broker.delivery_problems.retain(|it| may_describe(Resource::Topic(&it.topic)));
-        broker.mirror_problems.retain(|it| local_status::is_visible(caller, it));
+        broker.mirror_problems.retain(|it| may_see_mirror_problem(caller, it));
         broker.halted_replicas.retain(|it| may_describe(Resource::Topic(&it.topic)));
         broker.reverted_last_copies.retain(|it| may_describe(Resource::Topic(&it.topic)));
         broker.tiering_problems.retain(|it| may_describe(Resource::Topic(&it.topic)));
@@ -131,6 +129,12 @@ async fn describe(
             .retain(|it| may_describe(Resource::TransactionalId(&it.transactional_id)));
     }
     Ok(DescribeBrokersResponse { brokers })
+}
+
+pub fn may_see_mirror_problem(caller: &Caller, problem: &v1::MirrorProblem) -> bool {
+    (problem.topic.is_empty() || may(caller, Operation::Describe, &Resource::Topic(&problem.topic)))
+        && (problem.group_id.is_empty()
+            || may(caller, Operation::Describe, &Resource::Group(&problem.group_id)))
 }
 
 async fn describe_all(services: &Services) -> Vec<BrokerCondition> {
@@ -179,7 +183,7 @@ fn describe_local(services: &Services) -> BrokerCondition {
     let reverted = state.lost_replicas.reverted().filter(|it| it.found_at.elapsed() < REVERT_REPORT_PERIOD);
     let reverted_directories =
         reverted.iter().flat_map(|it| &it.directories).map(|id| state.directories.path(*id));
-    BrokerCondition {
+    let mut condition = BrokerCondition {
         halted_replicas: named(state, &state.halted.current(&state.image())),
         unknown_replicas: texts(state.directories.unknown().iter().take(REPLICAS_MAX)),
         duplicate_seen_ms_ago: (state.registration.duplicate_seen_at.borrow())
@@ -206,13 +210,6 @@ fn describe_local(services: &Services) -> BrokerCondition {
         expiring_dead_letters: services.groups.open_dead_letters.load().expiring(state),
         unlimited_retry_groups: rounds::unlimited_groups(state),
         delivery_problems: schedules::status::problems(&services.schedules),
-        mirror_problems: local_status::all_problems(&services.mirror_control),
-        read_only_partitions: local_status::read_only_partitions(&state.image()),
-        tiering_problems: tiering::status::problems(state),
-        remote_requests: tiering::status::requests(state),
-        catalog_error: tiering::status::catalog_error(state).unwrap_or_default(),
-        store_identity_error: tiering::status::identity_error(state).unwrap_or_default(),
-        schema_registry_error: services.schema_registry.status.problem(state).unwrap_or_default(),
         unreachable_brokers: state.links.unreachable().into_iter().map(NodeId::get).collect(),
         follower_latencies: state
             .links
@@ -233,7 +230,12 @@ fn describe_local(services: &Services) -> BrokerCondition {
             .connection_limits
             .is_subset_max_reached()
             .then(|| state.limits().connections),
+        ..BrokerCondition::default()
+    };
+    for feature in services.features.iter() {
+        feature.report(&mut condition);
     }
+    condition
 }
 
 fn clock_hold(reason: HoldReason) -> v1::ClockHold {

@@ -16,7 +16,7 @@ use vltava_proto::v1::{ConsumeRequest, FetchResponse};
 
 use super::fetch::{self, BudgetedResponse, FetchParams, RecordSource};
 use super::plain::Unpacker;
-use super::{await_metadata, login, quotas, relay};
+use super::{await_metadata, caller, login, quotas};
 
 /// Responses that may wait for the connection; the grant limits their bytes.
 const OUT_QUEUE: usize = 2;
@@ -101,7 +101,7 @@ async fn try_receive(
 /// Checks that the caller is still allowed to read the topic. Only a refusal goes into the audit log.
 fn check(caller: &Caller, topic: &str) -> Result<(), Status> {
     login::check(caller)?;
-    relay::check_read(caller, &Resource::Topic(topic)).map_err(status::from_refusal)
+    caller::check_read(caller, &Resource::Topic(topic)).map_err(status::from_refusal)
 }
 
 /// Waits for memory for the next response. A download comes first, so that a slow remote store holds none.

@@ -1,43 +1,12 @@
 //! The standard health service of a listener, which answers for each of its services by name.
 
-use std::convert::Infallible;
-use std::error::Error;
-
-use bytes::Bytes;
-use tonic::body::Body;
-use tonic::codegen::http::{Request, Response};
-use tonic::server::NamedService;
-use tonic::service::Routes;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
-use tower_service::Service;
 use vltava_broker_core::admission::AdmissionPhase;
 use vltava_broker_core::state::BrokerState;
 
 /// The name by which a health check asks for the whole server.
 const SERVER: &str = "";
-
-/// Routes that remember the names of their services.
-#[derive(Clone, Default)]
-pub(crate) struct NamedRoutes {
-    pub routes: Routes,
-    pub names: Vec<&'static str>,
-}
-
-impl NamedRoutes {
-    pub(crate) fn add_service<S, B>(mut self, service: S) -> Self
-    where
-        S: Service<Request<Body>, Response = Response<B>, Error = Infallible>,
-        S: NamedService + Clone + Send + Sync + 'static,
-        S::Future: Send + 'static,
-        B: http_body::Body<Data = Bytes> + Send + 'static,
-        B::Error: Into<Box<dyn Error + Send + Sync>>,
-    {
-        self.names.push(S::NAME);
-        self.routes = self.routes.add_service(service);
-        self
-    }
-}
 
 /// Reports `SERVING` for the server and these services while the broker is unfenced and admits clients.
 pub(crate) async fn report(state: &BrokerState, reporter: HealthReporter, services: &[&'static str]) {

@@ -1,7 +1,8 @@
 //! The gRPC listener's handlers: each converts a message into a request of [`vltava_broker_core::requests`], and its
-//! result into a message.
+//! result into a message. The services of optional features are in those features' crates, which use the helpers here.
 
 /// Runs the handler of a unary call for the call's caller, and converts its result.
+#[macro_export]
 macro_rules! unary {
     ($context:expr, $request:ident, $handler:path) => {{
         let caller = $crate::caller_of(&$request);
@@ -16,9 +17,9 @@ pub mod access;
 pub mod activity;
 pub mod admin;
 pub mod admission;
-pub mod backup;
 mod broker_repairs;
-mod budgeted;
+pub mod budgeted;
+pub mod caller;
 pub mod clients;
 pub mod committed;
 pub mod condition;
@@ -40,25 +41,17 @@ pub mod log;
 pub mod login;
 pub mod message_memory;
 pub mod metadata;
-pub mod mirrors;
 pub mod offsets;
 pub mod plain;
 pub mod produce;
-pub mod pubsub;
-pub mod queue;
 pub mod quotas;
-mod relay;
 pub mod schedule;
-pub mod schema_registry;
 pub mod search;
 pub mod share;
-pub mod store_admin;
 pub mod subscribe;
-#[cfg(test)]
-mod tests;
 pub mod transactions;
 
-use vltava_access::grpc::caller_of;
+pub use vltava_access::grpc::caller_of;
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, may, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_model::{ErrorCode, PartitionIndex, Refusal, TopicId, TopicPartition};
@@ -74,7 +67,7 @@ fn topic_ref<'a>(id: &[u8], name: &'a str) -> Result<TopicRef<'a>, Refusal> {
 }
 
 /// The partition that a message names by its topic's id.
-fn partition_with_id(id: &[u8], partition: u32) -> Result<TopicPartition, Refusal> {
+pub fn partition_with_id(id: &[u8], partition: u32) -> Result<TopicPartition, Refusal> {
     let id = TopicId::from_slice(id)
         .ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "a topic id must be 16 bytes"))?;
     Ok(TopicPartition::new(id, PartitionIndex::new(partition)))
@@ -83,7 +76,7 @@ fn partition_with_id(id: &[u8], partition: u32) -> Result<TopicPartition, Refusa
 /// Catches up with the controller if this broker does not know the topic or partition: the client may know it
 /// from another broker. Skipped if the caller may not describe the topic. Returns false if catching up failed, so
 /// that what this broker lacks may still exist.
-async fn await_metadata(
+pub async fn await_metadata(
     state: &BrokerState,
     caller: &Caller,
     id: &[u8],

@@ -10,13 +10,12 @@ use vltava_broker_core::channel::GRPC;
 use vltava_broker_core::channel::{FRAME_BYTES, KEEPALIVE, MAX_MESSAGE_BYTES, RequestWindows};
 use vltava_broker_core::connections;
 use vltava_broker_core::state::BrokerState;
+use vltava_broker_services::routes::{Audience, GrpcRoutes, NamedRoutes};
 use vltava_broker_services::services::Services;
 use vltava_proto::codec::ADMIN_REQUEST_BYTES;
-use vltava_proto::pubsub::pub_sub_server::PubSubServer;
 use vltava_proto::v1::access_server::AccessServer;
 use vltava_proto::v1::activity_server::ActivityServer;
 use vltava_proto::v1::admin_server::AdminServer;
-use vltava_proto::v1::backup_server::BackupServer;
 use vltava_proto::v1::condition_server::ConditionServer;
 use vltava_proto::v1::consumer_group_server::ConsumerGroupServer;
 use vltava_proto::v1::dead_letters_server::DeadLettersServer;
@@ -24,16 +23,10 @@ use vltava_proto::v1::diagnostics_server::DiagnosticsServer;
 use vltava_proto::v1::group_admin_server::GroupAdminServer;
 use vltava_proto::v1::group_peer_server::GroupPeerServer;
 use vltava_proto::v1::log_server::LogServer;
-use vltava_proto::v1::mirror_admin_server::MirrorAdminServer;
-use vltava_proto::v1::mirror_peer_server::MirrorPeerServer;
-use vltava_proto::v1::queue_server::QueueServer;
 use vltava_proto::v1::replica_server::ReplicaServer;
 use vltava_proto::v1::schedule_peer_server::SchedulePeerServer;
 use vltava_proto::v1::scheduled_delivery_server::ScheduledDeliveryServer;
-use vltava_proto::v1::schema_registry_peer_server::SchemaRegistryPeerServer;
-use vltava_proto::v1::schema_registry_server::SchemaRegistryServer;
 use vltava_proto::v1::share_group_server::ShareGroupServer;
-use vltava_proto::v1::store_admin_server::StoreAdminServer;
 use vltava_proto::v1::transaction_admin_server::TransactionAdminServer;
 use vltava_proto::v1::transaction_peer_server::TransactionPeerServer;
 use vltava_proto::v1::transactional_producer_server::TransactionalProducerServer;
@@ -46,7 +39,6 @@ use crate::access::AccessService;
 use crate::activity::ActivityService;
 use crate::admin::AdminService;
 use crate::admission::AdmissionLayer;
-use crate::backup::BackupService;
 use crate::condition::ConditionService;
 use crate::connection_shares::ConnectionShares;
 use crate::dead_letters::DeadLetterService;
@@ -54,45 +46,42 @@ use crate::detour::DetourService;
 use crate::diagnostics::DiagnosticsService;
 use crate::groups::GroupService;
 use crate::gzip::WithGzip;
-use crate::health::{self, NamedRoutes};
+use crate::health;
 use crate::log::{LogService, ReplicaService};
 use crate::message_memory::{WithMessageMemory, carries_records};
-use crate::mirrors::MirrorService;
-use crate::pubsub::PubSubService;
-use crate::queue::QueueService;
 use crate::schedule::ScheduleService;
-use crate::schema_registry::SchemaRegistryService;
 use crate::share::ShareGroupService;
-use crate::store_admin::StoreAdminService;
 use crate::subscribe::ConsumerGroupService;
 use crate::transactions::TransactionService;
 
 /// The allowance for other fields beside the largest batch in a client's message, in bytes.
 const MESSAGE_SLACK: usize = 1024 * 1024;
 
-/// Above the limit of the registry's REST API, which has the better error message.
-const SCHEMA_REQUEST_BYTES: usize = 8 << 20;
-
 /// All gRPC listeners of a broker. They share the services, and with them their state and their limits.
 pub struct GrpcListeners {
-    services: Services,
-    client_routes: NamedRoutes,
+    state: Arc<BrokerState>,
+    routes: GrpcRoutes,
 }
 
 impl GrpcListeners {
-    /// Inlined for the sake of `admin_routes`.
+    /// Inlined for the sake of `add_admin_services`.
     #[inline]
-    pub fn new(services: Services) -> Self {
-        let client_routes = with_data_services(admin_routes(services.clone()), services.clone());
-        Self { services, client_routes }
+    pub fn new(services: &Services) -> Self {
+        let mut routes = GrpcRoutes::default();
+        add_admin_services(&mut routes, services);
+        add_data_services(&mut routes, services);
+        add_peer_services(&mut routes, services);
+        for feature in services.features.iter() {
+            feature.add_services(&mut routes);
+        }
+        Self { state: services.state.clone(), routes }
     }
 
     /// Serves clients and other brokers on the listener `GRPC`, until `stop` completes.
     pub fn serve(&self, listener: Listener, stop: BoxFuture<'static, ()>) -> BoxFuture<'static, ()> {
-        let state = &self.services.state;
-        let routes = with_peer_services(self.client_routes.clone(), self.services.clone());
-        let limits = connections::listener_limits(&state.connection_limits, GRPC);
-        self.serve_routes(routes, state.options.listener_access.clone(), listener, limits, stop)
+        let access = self.state.options.listener_access.clone();
+        let limits = connections::listener_limits(&self.state.connection_limits, GRPC);
+        self.serve_routes(self.routes.all.clone(), access, listener, limits, stop)
     }
 
     /// Serves only clients, until `stop` completes.
@@ -103,7 +92,7 @@ impl GrpcListeners {
         limits: ConnectionLimits,
         stop: BoxFuture<'static, ()>,
     ) -> BoxFuture<'static, ()> {
-        self.serve_routes(self.client_routes.clone(), access, listener, limits, stop)
+        self.serve_routes(self.routes.clients.clone(), access, listener, limits, stop)
     }
 
     /// Boxed and not generic, so that the request path is compiled with this crate's optimizations instead of the caller's.
@@ -115,7 +104,7 @@ impl GrpcListeners {
         limits: ConnectionLimits,
         stop: BoxFuture<'static, ()>,
     ) -> BoxFuture<'static, ()> {
-        let state = self.services.state.clone();
+        let state = self.state.clone();
         let incoming = listener.incoming(limits).listed_in(&state.open_connections, &access.listener);
         let server = GrpcServer {
             windows: state.grpc_windows.clone(),
@@ -124,7 +113,9 @@ impl GrpcListeners {
             keepalive: KEEPALIVE,
         };
         let (reporter, health_server) = tonic_health::server::health_reporter();
-        let NamedRoutes { routes, names } = routes.add_service(health_server);
+        let NamedRoutes { routes, mut names } = routes;
+        let routes = routes.add_service(health_server);
+        names.push(tonic_health::pb::health_server::SERVICE_NAME);
         let service =
             WithGzip { service: routes.prepare(), state: state.clone(), is_delegated: carries_records };
         let service = AuthenticationLayer::new(access).layer(service);
@@ -142,13 +133,13 @@ impl GrpcListeners {
 }
 
 /// The size limit of a client's message, in bytes.
-fn client_limit(state: &BrokerState) -> usize {
+pub fn client_limit(state: &BrokerState) -> usize {
     state.options.max_request_bytes.max(16 * 1024 * 1024) + MESSAGE_SLACK
 }
 
 /// Adds the services that only other brokers call.
-fn with_peer_services(routes: NamedRoutes, services: Services) -> NamedRoutes {
-    let Services { state, queues, schedules, transactions, schema_registry, mirror_control, .. } = services;
+fn add_peer_services(routes: &mut GrpcRoutes, services: &Services) {
+    let Services { state, queues, schedules, transactions, .. } = services.clone();
     let replica = ReplicaServer::new(ReplicaService::new(state.clone()))
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -158,69 +149,42 @@ fn with_peer_services(routes: NamedRoutes, services: Services) -> NamedRoutes {
         GroupPeerServer::new(GroupService::new(queues)).max_encoding_message_size(MAX_MESSAGE_BYTES);
     let transaction_peer = TransactionPeerServer::new(TransactionService::new(transactions))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES);
-    let schema_peer = SchemaRegistryPeerServer::new(SchemaRegistryService(schema_registry))
-        .max_decoding_message_size(SCHEMA_REQUEST_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let mirror_peer = MirrorPeerServer::new(MirrorService(mirror_control))
-        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    routes
-        .add_service(WithEncodedMessages(WithRequests(replica)))
-        .add_service(schedule_peer)
-        .add_service(group_peer)
-        .add_service(transaction_peer)
-        .add_service(schema_peer)
-        .add_service(mirror_peer)
-        .add_service(DetourService(state))
+    routes.add(Audience::Brokers, WithEncodedMessages(WithRequests(replica)));
+    routes.add(Audience::Brokers, schedule_peer);
+    routes.add(Audience::Brokers, group_peer);
+    routes.add(Audience::Brokers, transaction_peer);
+    routes.add(Audience::Brokers, DetourService(state));
 }
 
 /// Adds the services that carry records, offset commits or transactions.
-fn with_data_services(routes: NamedRoutes, services: Services) -> NamedRoutes {
+fn add_data_services(routes: &mut GrpcRoutes, services: &Services) {
     let Services { state, groups: group_coordinators, queues, transactions, .. } = services.clone();
     let client_limit = client_limit(&state);
-    let log = LogServer::new(LogService::new(&services))
+    let log = LogServer::new(LogService::new(services))
         .max_decoding_message_size(client_limit)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let shares = Arc::new(ConnectionShares::new(state.options.queued_max_bytes));
     let log =
         WithMessageMemory { service: log, state: state.clone(), shares, message_bytes_max: client_limit };
-    let pubsub = WithMessageMemory {
-        service: PubSubServer::new(PubSubService::new(state.clone()))
-            .max_decoding_message_size(client_limit)
-            .max_encoding_message_size(MAX_MESSAGE_BYTES),
-        state: state.clone(),
-        shares: Arc::new(ConnectionShares::new(state.relay_memory.pool_bytes())),
-        message_bytes_max: client_limit,
-    };
     let groups = ConsumerGroupServer::new(ConsumerGroupService::new(group_coordinators.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let share_groups = ShareGroupServer::new(ShareGroupService::new(queues.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let queue = QueueServer::new(QueueService::new(state.clone()))
-        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let transactional_producer =
         TransactionalProducerServer::new(TransactionService::new(transactions.clone()))
             .max_decoding_message_size(ADMIN_REQUEST_BYTES);
-    let backup = BackupServer::new(BackupService(services.clone()))
-        .max_decoding_message_size(client_limit)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    routes
-        .add_service(WithResponseGuards(log))
-        .add_service(groups)
-        .add_service(WithResponseGuards(share_groups))
-        .add_service(WithResponseGuards(queue))
-        .add_service(WithResponseGuards(pubsub))
-        .add_service(WithResponseGuards(backup))
-        .add_service(transactional_producer)
+    routes.add(Audience::Clients, WithResponseGuards(log));
+    routes.add(Audience::Clients, groups);
+    routes.add(Audience::Clients, WithResponseGuards(share_groups));
+    routes.add(Audience::Clients, transactional_producer);
 }
 
-/// The other services. Because this function is inlined, tonic's code for their many calls is compiled in
+/// Adds the other services. Because this function is inlined, tonic's code for their many calls is compiled in
 /// `vltava-broker`, at a cheaper optimization level.
 #[inline]
-fn admin_routes(services: Services) -> NamedRoutes {
+fn add_admin_services(routes: &mut GrpcRoutes, services: &Services) {
     let Services { state, groups: group_coordinators, queues, schedules, transactions, .. } =
         services.clone();
     let group_admin = GroupAdminServer::new(GroupService::new(queues.clone()))
@@ -230,9 +194,6 @@ fn admin_routes(services: Services) -> NamedRoutes {
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let scheduled_delivery = ScheduledDeliveryServer::new(ScheduleService(schedules.clone()))
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let schema_registry = SchemaRegistryServer::new(SchemaRegistryService(services.schema_registry.clone()))
-        .max_decoding_message_size(SCHEMA_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let transaction_admin = TransactionAdminServer::new(TransactionService::new(transactions))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
@@ -248,13 +209,7 @@ fn admin_routes(services: Services) -> NamedRoutes {
     let condition = ConditionServer::new(ConditionService::new(services.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let mirror_admin = MirrorAdminServer::new(MirrorService(services.mirror_control.clone()))
-        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let store_admin = StoreAdminServer::new(StoreAdminService(state.clone()))
-        .max_decoding_message_size(ADMIN_REQUEST_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let admin = AdminServer::new(AdminService::new(services))
+    let admin = AdminServer::new(AdminService::new(services.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     // Some tools support only the older reflection protocol.
@@ -263,21 +218,17 @@ fn admin_routes(services: Services) -> NamedRoutes {
     let older_reflection = LazyService::new(|| {
         descriptors().build_v1alpha().expect("the descriptors are compiled into this binary")
     });
-    NamedRoutes::default()
-        .add_service(reflection)
-        .add_service(older_reflection)
-        .add_service(dead_letters)
-        .add_service(scheduled_delivery)
-        .add_service(schema_registry)
-        .add_service(admin)
-        .add_service(store_admin)
-        .add_service(mirror_admin)
-        .add_service(access)
-        .add_service(activity)
-        .add_service(condition)
-        .add_service(group_admin)
-        .add_service(diagnostics)
-        .add_service(transaction_admin)
+    routes.add(Audience::Clients, reflection);
+    routes.add(Audience::Clients, older_reflection);
+    routes.add(Audience::Clients, dead_letters);
+    routes.add(Audience::Clients, scheduled_delivery);
+    routes.add(Audience::Clients, admin);
+    routes.add(Audience::Clients, access);
+    routes.add(Audience::Clients, activity);
+    routes.add(Audience::Clients, condition);
+    routes.add(Audience::Clients, group_admin);
+    routes.add(Audience::Clients, diagnostics);
+    routes.add(Audience::Clients, transaction_admin);
 }
 
 /// The service descriptors for reflection.

@@ -13,9 +13,9 @@ use vltava_broker_core::requests::append::authorise_producer;
 use vltava_broker_core::requests::search::Searches;
 use vltava_broker_core::requests::{Operation, Resource, authorise};
 use vltava_broker_core::state::BrokerState;
+use vltava_broker_groups::transactions::TransactionCoordinators;
 use vltava_broker_services::compaction;
 use vltava_broker_services::services::Services;
-use vltava_broker_services::transactions::TransactionCoordinators;
 use vltava_proto::status;
 use vltava_proto::v1::log_server::Log;
 use vltava_proto::v1::replica_server::Replica;
@@ -28,7 +28,7 @@ use vltava_proto::v1::{
 use vltava_transport::{StallHandler, StallVerdict};
 
 use super::message_memory::MessageMemory;
-use super::{await_metadata, budgeted, caller_of, consume, fetch, metadata, offsets, produce, relay};
+use super::{await_metadata, budgeted, caller, caller_of, consume, fetch, metadata, offsets, produce};
 
 /// The response header of an Append whose batch the log already had.
 pub const DUPLICATE_HEADER: &str = "vltava-duplicate";
@@ -94,7 +94,7 @@ impl Log for LogService {
     }
 
     async fn append(&self, request: Request<ProduceRequest>) -> Result<Response<ProduceResponse>, Status> {
-        let caller = relay::client_of(&request)?;
+        let caller = caller::client_of(&request)?;
         let memory = MessageMemory::of(&request);
         let outcome = produce::append_once(&self.transactions, &caller, &memory, request.into_inner()).await;
         if let Some(error) = outcome.response.error {

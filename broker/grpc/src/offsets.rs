@@ -3,13 +3,13 @@
 use vltava_broker_core::requests::offsets::{self, OffsetSpec};
 use vltava_broker_core::requests::read::Isolation;
 use vltava_broker_core::requests::{Caller, Operation, TopicRef, target};
+use vltava_broker_core::shard::shared::PartitionShared;
 use vltava_broker_core::state::BrokerState;
-use vltava_broker_services::tiering;
 use vltava_metadata::TopicImage;
 use vltava_model::{LeaderEpoch, NodeId, Offset, PartitionIndex, Refusal};
 use vltava_proto::v1::{
     DeleteRecordsRequest, DeleteRecordsResponse, ListOffsetsRequest, ListOffsetsResponse, OffsetAnswer,
-    OffsetQuery, offset_query,
+    OffsetQuery, RemoteLog, offset_query,
 };
 
 use super::fetch::isolation;
@@ -69,10 +69,21 @@ async fn find_offset(
         offset: found.offset.map(Offset::get),
         timestamp_ms: found.timestamp_ms,
         leader_epoch: found.leader_epoch.map(LeaderEpoch::get),
-        remote_log: (at == OffsetSpec::Earliest)
-            .then(|| tiering::status::remote_log(state, handle.shared()))
-            .flatten(),
+        remote_log: (at == OffsetSpec::Earliest).then(|| remote_log(state, handle.shared())).flatten(),
         ..OffsetAnswer::default()
+    })
+}
+
+/// `None` unless this broker leads a tiered partition, and has read its manifest.
+pub fn remote_log(state: &BrokerState, shared: &PartitionShared) -> Option<RemoteLog> {
+    let (manifest, status) = (shared.led_tier()?.manifest, shared.tier().status());
+    Some(RemoteLog {
+        local_log_start_offset: shared.local_log_start().max(shared.log_start()).get(),
+        end_offset: manifest.end().get(),
+        segments: manifest.segments().count() as u64,
+        bytes: manifest.bytes(),
+        unsaved_bytes: status.unsaved_bytes,
+        unsaved_age_ms: status.unsaved_age_ms(state.clock.now_ms()),
     })
 }
 

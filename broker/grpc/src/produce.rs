@@ -13,7 +13,7 @@ use vltava_broker_core::requests::membership::{self, Membership};
 use vltava_broker_core::requests::{Caller, Operation, target};
 use vltava_broker_core::shard::command::Acks;
 use vltava_broker_core::state::BrokerState;
-use vltava_broker_services::transactions::{TransactionCoordinators, admission};
+use vltava_broker_groups::transactions::{TransactionCoordinators, admission};
 use vltava_coordinator::transactions::Producer;
 use vltava_model::access::QuotaKey;
 use vltava_model::batch::BatchHeader;

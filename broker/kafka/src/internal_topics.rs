@@ -1,8 +1,8 @@
 //! CreateTopics for Kafka's internal topics, which provisioning scripts and test fixtures create in advance.
 
 use vltava_broker_core::requests::admin;
-use vltava_broker_services::coordinators::topic::{InternalTopic, TopicSpec};
-use vltava_broker_services::{groups, transactions};
+use vltava_broker_groups::coordinators::topic::{InternalTopic, TopicSpec};
+use vltava_broker_groups::{groups, transactions};
 use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::v1::{CreatedTopic, NewTopic};
 

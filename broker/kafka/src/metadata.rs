@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, admin, may, target};
-use vltava_broker_services::mirror_control::view::TopicFilter;
 use vltava_kafka::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use vltava_kafka::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponsePartition,
@@ -154,9 +153,8 @@ async fn create_missing(context: &Context, requested: &[MetadataRequestTopic]) -
         ..NewTopic::default()
     });
     let mut topics: Vec<_> = topics.collect();
-    if !topics.is_empty() {
-        let mirrors = TopicFilter::reserved(&image);
-        topics.retain(|topic| !mirrors.iter().any(|mirror| mirror.matches(&topic.name)));
+    for feature in context.server.services.features.iter() {
+        feature.remove_reserved(&mut topics);
     }
     if topics.is_empty() {
         return forbidden;

@@ -1,7 +1,6 @@
 //! VltavaExport: the private API by which a standby cluster reads the state of queues and schedules.
 
 use vltava_broker_core::requests::Caller;
-use vltava_broker_services::mirror_control::export;
 use vltava_kafka::messages::vltava_export_request::VltavaExportRequest;
 use vltava_kafka::messages::vltava_export_response::VltavaExportResponse;
 
@@ -15,7 +14,9 @@ pub fn is_advertised_to(caller: &Caller) -> bool {
 }
 
 pub async fn handle(context: &Context, request: VltavaExportRequest) -> VltavaExportResponse {
-    match export::export(&context.server.services.mirror_control, &context.caller, request.body).await {
+    let mut features = context.server.services.features.iter();
+    let export = features.find_map(|feature| feature.export(&context.caller, request.body.clone()));
+    match export.expect("every broker has the mirroring feature").await {
         Ok(body) => VltavaExportResponse { body, ..VltavaExportResponse::default() },
         Err(refusal) => VltavaExportResponse {
             error_code: refusal.code.number(),

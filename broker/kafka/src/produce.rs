@@ -8,7 +8,7 @@ use vltava_broker_core::requests::append::{self, Append, AppendFailure, AppendRe
 use vltava_broker_core::requests::membership::Membership;
 use vltava_broker_core::requests::{Operation, TopicRef, target};
 use vltava_broker_core::shard::command::Acks;
-use vltava_broker_services::transactions::admission;
+use vltava_broker_groups::transactions::admission;
 use vltava_coordinator::TransactionalId;
 use vltava_coordinator::transactions::Producer;
 use vltava_kafka::messages::produce_request::ProduceRequest;

@@ -1,14 +1,14 @@
-//! Collects the usage of the [limits](crate::limits) from the metadata and the coordinators.
+//! Collects the usage of the [limits](vltava_broker_groups::limits) from the metadata and the coordinators.
 
 use std::collections::BTreeMap;
 
+use vltava_broker_groups::groups::lag::MAX_SERIES;
+use vltava_broker_groups::limits::{
+    ACLS, DEAD_LETTER_SERIES, MIRROR_DELETED_TOPICS, QUOTAS, SHARE_GROUPS, TRANSACTIONAL_IDS, USERS,
+};
 use vltava_metadata::{AccessImage, Mirror};
 use vltava_proto::v1::LimitUsage;
 
-use crate::groups::lag::MAX_SERIES;
-use crate::limits::{
-    ACLS, DEAD_LETTER_SERIES, MIRROR_DELETED_TOPICS, QUOTAS, SHARE_GROUPS, TRANSACTIONAL_IDS, USERS,
-};
 use crate::services::Services;
 
 /// The usage on this broker. That of transactional ids is missing while it coordinates none.

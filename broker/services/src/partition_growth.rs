@@ -10,13 +10,13 @@ use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation, Resource, admin, authorise, may};
 use vltava_broker_core::retry::Retry;
 use vltava_broker_core::state::BrokerState;
+use vltava_broker_groups::groups::requests as groups;
+use vltava_broker_queues::schedules::status;
 use vltava_coordinator::GroupId;
 use vltava_metadata::{ConfigTarget, TopicImage};
 use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::v1::{CreatePartitionsRequest, CreatePartitionsResponse, DescribeGroupRequest};
 
-use crate::groups::requests as groups;
-use crate::schedules::status;
 use crate::services::Services;
 
 /// How long to wait for leaders and coordinators that are starting or catching up.

@@ -259,7 +259,7 @@ impl Harness {
                 &["tests::handover::a_leader_keeps_its_log_unchanged_until_the_proposal_is_decided"],
             ),
             Self::ScheduleStates => unit_tests(
-                ("states of schedules", "services", "vltava_broker_services"),
+                ("states of schedules", "queues", "vltava_broker_queues"),
                 &["schedules::state_host::tests::only_the_last_load_stores_and_only_forwards"],
             ),
             Self::ScheduleCleaner => unit_tests(

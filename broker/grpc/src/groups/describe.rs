@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use vltava_broker_core::requests::backlog::{self, Backlog, Query};
 use vltava_broker_core::requests::{Caller, Operation, Resource, may};
-use vltava_broker_services::groups::reader::{Readers, reported_reason};
-use vltava_broker_services::groups::topic;
-use vltava_broker_services::queues::{Queues, status};
+use vltava_broker_groups::groups::reader::{Readers, reported_reason};
+use vltava_broker_groups::groups::topic;
+use vltava_broker_queues::queues::{Queues, status};
 use vltava_coordinator::streams::StreamsGroupDescription;
 use vltava_coordinator::{GroupId, GroupType, MemberDescription, OffsetKey, Position};
 use vltava_model::{Refusal, TopicPartition};

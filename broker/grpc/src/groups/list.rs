@@ -5,9 +5,9 @@ use std::sync::Arc;
 use vltava_broker_core::peers::Route;
 use vltava_broker_core::requests::{Caller, Operation, Resource, may};
 use vltava_broker_core::state::BrokerState;
-use vltava_broker_services::coordinators::listing::{self, ListingPart, RESPONSE_TIMEOUT};
-use vltava_broker_services::groups::topic::OFFSETS;
-use vltava_broker_services::groups::{GroupCoordinators, requests as groups};
+use vltava_broker_groups::coordinators::listing::{self, ListingPart, RESPONSE_TIMEOUT};
+use vltava_broker_groups::groups::topic::OFFSETS;
+use vltava_broker_groups::groups::{GroupCoordinators, requests as groups};
 use vltava_model::{NodeId, Refusal};
 use vltava_proto::v1::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
 

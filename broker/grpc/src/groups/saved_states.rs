@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;
-use vltava_broker_services::groups::share_records::{records_from_proto, records_to_proto};
+use vltava_broker_groups::groups::share_records::{records_from_proto, records_to_proto};
 use vltava_coordinator::share_partition::StoredState;
 use vltava_model::{ErrorCode, PartitionIndex, Refusal, TopicId, TopicPartition};
 

@@ -1,7 +1,7 @@
 //! Heartbeat: a member joins a share group, stays in it, or leaves.
 
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
-use vltava_broker_services::groups::{GroupCoordinators, requests as groups, share_requests};
+use vltava_broker_groups::groups::{GroupCoordinators, requests as groups, share_requests};
 use vltava_coordinator::{GroupId, MemberStatus, ShareHeartbeat};
 use vltava_model::{ErrorCode, Refusal, TopicPartition};
 use vltava_proto::v1::{ShareHeartbeatRequest, ShareHeartbeatResponse, SharedPartition, SharedPartitions};

@@ -6,8 +6,8 @@
 //! | [`stream`] | a share session that is bound to a stream, at a leader |
 //! | [`messages`] | converts acknowledgements and records |
 
-pub(super) mod heartbeat;
-pub(super) mod messages;
+pub mod heartbeat;
+pub mod messages;
 mod stream;
 
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
-use vltava_broker_services::queues::Queues;
+use vltava_broker_queues::queues::Queues;
 use vltava_proto::v1::share_group_server::ShareGroup;
 use vltava_proto::v1::{
     ShareConsumeRequest, ShareConsumeResponse, ShareHeartbeatRequest, ShareHeartbeatResponse,

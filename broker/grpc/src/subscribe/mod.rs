@@ -18,7 +18,7 @@ mod streams;
 use std::sync::Arc;
 
 use tonic::{Request, Response, Status, Streaming};
-use vltava_broker_services::groups::GroupCoordinators;
+use vltava_broker_groups::groups::GroupCoordinators;
 use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::status;
 use vltava_proto::v1::consumer_group_server::ConsumerGroup;
@@ -28,7 +28,7 @@ use vltava_proto::v1::{ErrorAction, ErrorDetail, SubscribeRequest, SubscribeResp
 use self::batches::BatchedStream;
 use self::member::Member;
 use self::streams::MemberStreams;
-use super::relay;
+use super::caller;
 
 /// The service for members of consumer groups.
 #[derive(Clone)]
@@ -66,7 +66,7 @@ impl ConsumerGroup for ConsumerGroupService {
         &self,
         request: Request<Streaming<SubscribeRequest>>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
-        let caller = relay::client_of(&request)?;
+        let caller = caller::client_of(&request)?;
         let mut inbound = request.into_inner();
         let first = inbound.message().await?.and_then(|first| first.action);
         let Some(Action::Join(join)) = first else {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, may, target};
 use vltava_broker_core::state::BrokerState;
-use vltava_broker_services::transactions::{
+use vltava_broker_groups::transactions::{
     TOPIC, TransactionCoordinators, hanging, listing, marker_messages, partitions, requests,
 };
 use vltava_coordinator::transactions::Producer;

@@ -1,7 +1,7 @@
 //! ListGroups, DescribeGroups and DeleteGroups.
 
 use vltava_broker_core::requests::{Operation, Resource, may};
-use vltava_broker_services::groups::requests as groups;
+use vltava_broker_groups::groups::requests as groups;
 use vltava_coordinator::{GroupDescription, GroupId, MemberDescription};
 use vltava_kafka::messages::delete_groups_request::DeleteGroupsRequest;
 use vltava_kafka::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use vltava_broker_core::requests::{Operation, TopicRef};
-use vltava_broker_services::groups::offset_changes;
-use vltava_broker_services::transactions::group_offsets::{self, Transaction};
+use vltava_broker_groups::groups::offset_changes;
+use vltava_broker_groups::transactions::group_offsets::{self, Transaction};
 use vltava_coordinator::transactions::Version;
 use vltava_coordinator::{Commit, CommitOffset, GroupId, OffsetKey};
 use vltava_kafka::messages::offset_commit_request::OffsetCommitRequest;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_broker_core::requests::{Operation, Resource, authorise, may};
-use vltava_broker_services::groups::consumer_records::{by_topic, partitions};
-use vltava_broker_services::groups::requests as groups;
+use vltava_broker_groups::groups::consumer_records::{by_topic, partitions};
+use vltava_broker_groups::groups::requests as groups;
 use vltava_coordinator::{
     ConsumerHeartbeat, ConsumerMemberDescription, GroupDescription, GroupId, GroupType, MemberDescription,
     MemberId, MemberStatus,

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use vltava_broker_core::requests::Operation;
-use vltava_broker_services::groups::requests as groups;
-use vltava_broker_services::transactions::requests as transactional;
+use vltava_broker_groups::groups::requests as groups;
+use vltava_broker_groups::transactions::requests as transactional;
 use vltava_coordinator::{
     GroupId, Heartbeat, Join, JoinError, JoinResult, Leave, MemberId, Protocol, Sync, SyncResult,
 };

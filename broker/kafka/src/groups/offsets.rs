@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use vltava_broker_core::requests::{Operation, Resource, TopicRef, authorise, may, target};
-use vltava_broker_services::groups::requests as groups;
-use vltava_broker_services::groups::{deleted_topics, offset_changes};
+use vltava_broker_groups::groups::requests as groups;
+use vltava_broker_groups::groups::{deleted_topics, offset_changes};
 use vltava_coordinator::{Coordinator, GroupId, MemberId, OffsetAndMetadata, OffsetKey};
 use vltava_kafka::messages::offset_delete_request::{
     OffsetDeleteRequest, OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use vltava_broker_core::requests::{Operation, Resource, may};
-use vltava_broker_services::groups::requests as groups;
+use vltava_broker_groups::groups::requests as groups;
 use vltava_coordinator::streams::{
     ASSIGNOR, InternalTopicSpec, StreamsGroupDescription, StreamsMember, Task, TaskOffsets, TaskRole,
     by_subtopology,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_broker_core::requests::{Operation, Resource, authorise};
-use vltava_broker_services::groups::{requests as groups, streams_requests};
+use vltava_broker_groups::groups::{requests as groups, streams_requests};
 use vltava_coordinator::streams::{
     CopartitionGroup, EndpointDirectory, InternalTopicSpec, PartitionsByTopic, QueryEndpoint,
     SUBTOPOLOGIES_MAX, SUBTOPOLOGY_ID_BYTES_MAX, StreamsHeartbeat, Subtopology, TASKS_MAX, Task, TaskId,

@@ -1,8 +1,8 @@
 //! ShareGroupHeartbeat and ShareGroupDescribe.
 
 use vltava_broker_core::requests::{Operation, Resource, authorise, may};
-use vltava_broker_services::groups::consumer_records::by_topic;
-use vltava_broker_services::groups::{requests as groups, share_requests};
+use vltava_broker_groups::groups::consumer_records::by_topic;
+use vltava_broker_groups::groups::{requests as groups, share_requests};
 use vltava_coordinator::{GroupId, GroupType, MemberDescription, MemberStatus, ShareHeartbeat};
 use vltava_kafka::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use vltava_kafka::messages::share_group_describe_response::{

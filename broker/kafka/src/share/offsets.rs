@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_broker_core::requests::backlog::{self, Query};
 use vltava_broker_core::requests::{Operation, Resource, TopicRef, authorise, may, target};
-use vltava_broker_services::groups::{offset_changes, requests as groups};
+use vltava_broker_groups::groups::{offset_changes, requests as groups};
 use vltava_coordinator::{GroupId, OffsetKey, Position};
 use vltava_kafka::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequest;
 use vltava_kafka::messages::alter_share_group_offsets_response::{

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use vltava_broker_services::queues::session::ShareSession;
+use vltava_broker_queues::queues::session::ShareSession;
 use vltava_coordinator::{GroupId, MemberId};
 use vltava_model::{ErrorCode, Refusal};
 

@@ -13,9 +13,9 @@ use vltava_broker_core::controller_client::controller_channel::ControllerTarget;
 use vltava_broker_core::requests::{Operation, Resource};
 use vltava_broker_core::shard::command::Command;
 use vltava_broker_core::shard::handle::PartitionHandle;
-use vltava_broker_services::groups::requests as groups;
-use vltava_broker_services::groups::topic::OFFSETS;
-use vltava_broker_services::transactions::{self, TOPIC as TRANSACTIONS};
+use vltava_broker_groups::groups::requests as groups;
+use vltava_broker_groups::groups::topic::OFFSETS;
+use vltava_broker_groups::transactions::{self, TOPIC as TRANSACTIONS};
 use vltava_broker_testing::{ME, lead, single_replica};
 use vltava_coordinator::transactions::{Producer, TransactionRecord, TransactionState, Version};
 use vltava_coordinator::{GroupId, OffsetKey};
@@ -160,7 +160,7 @@ impl Broker {
         let server = server(state);
         tokio::spawn(server.services.groups.clone().run());
         tokio::spawn(server.services.transactions.clone().run());
-        tokio::spawn(vltava_broker_services::queues::host::run_all(server.services.queues.clone()));
+        tokio::spawn(vltava_broker_queues::queues::host::run_all(server.services.queues.clone()));
         let broker = Self { server, access, partitions, forwarded };
         tokio::time::timeout(TIMEOUT, broker.populate()).await.expect("its coordinators begin");
         broker

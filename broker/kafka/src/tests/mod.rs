@@ -24,11 +24,20 @@ mod validation;
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use vltava_access::{Access, AccessSettings};
+use vltava_broker_core::requests::{Caller, Operation};
 use vltava_broker_core::state::BrokerState;
+use vltava_broker_groups::groups::GroupCoordinators;
+use vltava_broker_groups::groups::requests::ask;
+use vltava_broker_services::feature::BrokerFeature;
+use vltava_broker_services::routes::GrpcRoutes;
 use vltava_broker_services::services::Services;
 use vltava_broker_testing as testing;
+use vltava_coordinator::GroupId;
 use vltava_metadata::{Image, record};
+use vltava_model::Refusal;
 use vltava_model::access::{Acl, QuotaEntity, QuotaKey, ScramMechanism};
 use vltava_model::{ClusterId, Level};
 use vltava_proto::v1::MetadataRecord;
@@ -80,5 +89,23 @@ fn state_with(
 }
 
 fn server(state: Arc<BrokerState>) -> Arc<KafkaServer> {
-    Arc::new(KafkaServer::new(Services::new(state)))
+    let services = Services::new(state);
+    let exporter: Box<dyn BrokerFeature> = Box::new(GroupExporter(services.groups.clone()));
+    Arc::new(KafkaServer::new(Services { features: Arc::new([exporter]), ..services }))
+}
+
+/// Stands in for mirroring. It takes the body of an export request as the id of a group, and asks its coordinator.
+struct GroupExporter(Arc<GroupCoordinators>);
+
+impl BrokerFeature for GroupExporter {
+    fn add_services(&self, _: &mut GrpcRoutes) {}
+
+    fn export<'a>(
+        &'a self,
+        caller: &'a Caller,
+        body: Bytes,
+    ) -> Option<BoxFuture<'a, Result<Bytes, Refusal>>> {
+        let group = GroupId::from(str::from_utf8(&body).unwrap());
+        Some(Box::pin(async move { ask(&self.0, caller, Operation::Describe, &group, |_| body).await }))
+    }
 }

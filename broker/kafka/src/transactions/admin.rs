@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, may, target};
-use vltava_broker_services::transactions::check_topic;
-use vltava_broker_services::transactions::markers::{self, MarkerSpec};
-use vltava_broker_services::transactions::requests as transactional;
+use vltava_broker_groups::transactions::check_topic;
+use vltava_broker_groups::transactions::markers::{self, MarkerSpec};
+use vltava_broker_groups::transactions::requests as transactional;
 use vltava_commitlog::log::EpochRule;
 use vltava_coordinator::transactions::{TransactionRecord, TransactionState as State};
 use vltava_coordinator::{Expression, OffsetKey};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use vltava_broker_core::requests::append::authorise_producer;
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, may, target};
-use vltava_broker_services::transactions::requests as transactional;
+use vltava_broker_groups::transactions::requests as transactional;
 use vltava_coordinator::transactions::{Add, End, Init, Producer, Request, Version};
 use vltava_coordinator::{OffsetKey, TransactionalId};
 use vltava_kafka::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;

@@ -34,7 +34,7 @@ use self::backlog::{BacklogTracker, DueLog, automatic_rate};
 use self::delivered::{Delivered, Passes};
 use self::tombstones::Tombstones;
 pub use self::tombstones::describe;
-use crate::schedules::{Schedules, state_requests};
+use vltava_broker_queues::schedules::{Schedules, state_requests};
 
 /// The key map for internal topics has this fraction of the memory of the other one. Their segments are small.
 const INTERNAL_BUFFER_DIVISOR: usize = 4;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use vltava_broker_services::groups::records;
+use vltava_broker_groups::groups::records;
 use vltava_coordinator::{
     AssignmentRecord, ClassicMember, ConsumerGroupFact, ConsumerGroupRecord, ConsumerMember, Context,
     Coordinator, CurrentAssignment, Output, PatternRecord, Protocol, ReconciliationState, Record, Settings,

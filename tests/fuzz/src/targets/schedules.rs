@@ -3,7 +3,7 @@
 //! Input: records, as for groups. Each is read as a state, and as a header: by the first byte of its key, with its value.
 
 use bytes::Bytes;
-use vltava_broker_services::schedules::records;
+use vltava_broker_queues::schedules::records;
 use vltava_model::batch::{Batch, BatchBuilder, Compression, RecordHeader};
 use vltava_model::{PartitionIndex, TopicId, TopicPartition};
 use vltava_proto::v1::{ScheduleMark, ScheduleProgress, ScheduleStep, StoredScheduleState};

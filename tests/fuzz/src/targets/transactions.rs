@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use vltava_broker_services::transactions::records;
+use vltava_broker_groups::transactions::records;
 use vltava_coordinator::OffsetKey;
 use vltava_coordinator::transactions::{
     Context, Outcome, Output, Producer, Settings, TransactionRecord, TransactionState, Transactions, Version,

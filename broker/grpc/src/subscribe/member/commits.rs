@@ -1,7 +1,7 @@
 //! A member's offset commits: those that arrive together are stored together, and each gets a response.
 
 use vltava_broker_core::requests::{Operation, Resource, authorise};
-use vltava_broker_services::groups::requests as groups;
+use vltava_broker_groups::groups::requests as groups;
 use vltava_coordinator::{Commit, CommitOffset, OffsetKey};
 use vltava_model::{ErrorCode, Offset, PartitionIndex, Refusal};
 use vltava_proto::v1::subscribe_response::Event;

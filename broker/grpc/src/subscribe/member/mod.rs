@@ -14,8 +14,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
-use vltava_broker_services::groups::GroupCoordinators;
-use vltava_broker_services::groups::requests::{self as groups, InternalTopics};
+use vltava_broker_groups::groups::GroupCoordinators;
+use vltava_broker_groups::groups::requests::{self as groups, InternalTopics};
 use vltava_coordinator::{
     ConsumerHeartbeat, GroupId, InstanceId, MemberId, MemberStatus, OffsetAndMetadata, OffsetKey,
 };

@@ -8,7 +8,7 @@ use std::pin::Pin;
 
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
-use vltava_broker_services::groups::requests as groups;
+use vltava_broker_groups::groups::requests as groups;
 use vltava_model::{ErrorClass, ErrorCode, Refusal};
 use vltava_proto::v1::subscribe_request::Action;
 use vltava_proto::v1::{SubscribeRequest, SubscribeResponse};

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use tokio::sync::mpsc;
 use vltava_broker_core::state::BrokerState;
-use vltava_broker_services::groups::GroupCoordinators;
-use vltava_broker_services::groups::cluster::ClusterView;
-use vltava_broker_services::groups::job::{Job, PendingGroupReplies, Turn};
-use vltava_broker_services::groups::topic::OFFSETS;
+use vltava_broker_groups::groups::GroupCoordinators;
+use vltava_broker_groups::groups::cluster::ClusterView;
+use vltava_broker_groups::groups::job::{Job, PendingGroupReplies, Turn};
+use vltava_broker_groups::groups::topic::OFFSETS;
 use vltava_broker_testing as testing;
 use vltava_coordinator::{Context, Coordinator, Output};
 use vltava_metadata::{Image, record};

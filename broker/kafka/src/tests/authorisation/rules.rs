@@ -259,10 +259,7 @@ fn group_rules() -> Vec<Rule> {
         ),
         rule(
             0,
-            // The protobuf of a request for share group `idle`.
-            message!(vltava_export_request::VltavaExportRequest {
-                body: Bytes::from_static(b"\x12\x04idle")
-            }),
+            message!(vltava_export_request::VltavaExportRequest { body: Bytes::from_static(b"idle") }),
             [group(&[(Describe, IDLE)])],
         ),
         rule(

@@ -185,9 +185,7 @@ pub(super) fn newer_groups() -> Vec<Row> {
         message!(alter_share_group_offsets_request::AlterShareGroupOffsetsRequest { group_id: text(IDLE) });
     let delete =
         message!(delete_share_group_offsets_request::DeleteShareGroupOffsetsRequest { group_id: text(IDLE) });
-    // The protobuf of a request for share group `idle`.
-    let export =
-        message!(vltava_export_request::VltavaExportRequest { body: Bytes::from_static(b"\x12\x04idle") });
+    let export = message!(vltava_export_request::VltavaExportRequest { body: Bytes::from_static(b"idle") });
     vec![
         of_group(row(0..=1, heartbeat)),
         of_group(row(0..=1, consumers)),

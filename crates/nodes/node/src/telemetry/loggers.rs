@@ -17,14 +17,20 @@ pub const ROOT_LOGGER: &str = "root";
 const AUDIT_LOGGER: &str = "vltava_audit";
 
 /// The crates that log. `vltava` covers all of them, and `vltava_broker` those of the broker.
-const CRATES: [&str; 19] = [
+const CRATES: [&str; 25] = [
     "vltava",
     "vltava_access",
     "vltava_broker",
     "vltava_broker_core",
+    "vltava_broker_gateway",
+    "vltava_broker_groups",
     "vltava_broker_grpc",
     "vltava_broker_kafka",
+    "vltava_broker_mirroring",
+    "vltava_broker_queues",
+    "vltava_broker_registry",
     "vltava_broker_services",
+    "vltava_broker_tiering",
     "vltava_client",
     "vltava_commitlog",
     "vltava_console",
