@@ -2,6 +2,9 @@
 
 use std::path::PathBuf;
 
+use heck::ToSnakeCase;
+use prost_build::{Comments, Config, Service, ServiceGenerator};
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
         "record",
@@ -37,9 +40,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptors = protox::compile(&files, ["proto"])?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?).join("descriptors.bin");
     std::fs::write(&out, prost::Message::encode_to_vec(&descriptors))?;
-    tonic_prost_build::configure()
-        .bytes(".")
-        .codec_path("crate::codec::SizedCodec")
+    let tonic = tonic_prost_build::configure().codec_path("crate::codec::SizedCodec").service_generator();
+    Config::new()
+        .service_generator(Box::new(Stubs { tonic }))
+        .bytes(["."])
         // Decoded one record at a time: see `src/plain.rs`.
         .extern_path(".vltava.v1.PlainRecords", "crate::plain::PlainRecords")
         .extern_path(".vltava.pubsub.v1.PublishRequest", "crate::pubsub::PublishRequest")
@@ -47,7 +51,51 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .extern_path(".vltava.pubsub.v1.Header", "crate::v1::Header")
         // Printed without their secrets: see `src/secrets.rs`.
         .skip_debug([".vltava.v1.ScramRecord", ".vltava.v1.LoginSecretRecord"])
-        .protoc_arg("--experimental_allow_proto3_optional")
         .compile_fds(descriptors)?;
     Ok(())
+}
+
+/// Generates the stubs of a service with streams by tonic, and those of the others by the macro in `src/unary.rs`.
+struct Stubs {
+    tonic: Box<dyn ServiceGenerator>,
+}
+
+impl ServiceGenerator for Stubs {
+    fn generate(&mut self, service: Service, code: &mut String) {
+        if service.methods.iter().any(|method| method.client_streaming || method.server_streaming) {
+            return self.tonic.generate(service, code);
+        }
+        let Service { name, package, proto_name, comments, methods, .. } = service;
+        let module = name.to_snake_case();
+        *code += &format!(
+            "crate::unary::service! {{\n{}{name} = \"{package}.{proto_name}\", {module}_client::{name}Client, \
+             {module}_server::{name}Server;\n",
+            doc(&comments)
+        );
+        for method in methods {
+            *code += &format!(
+                "{}{} = \"/{package}.{proto_name}/{}\", {} -> {};\n",
+                doc(&method.comments),
+                method.name,
+                method.proto_name,
+                method.input_type,
+                method.output_type
+            );
+        }
+        *code += "}\n";
+    }
+
+    fn finalize(&mut self, code: &mut String) {
+        self.tonic.finalize(code);
+    }
+
+    fn finalize_package(&mut self, package: &str, code: &mut String) {
+        self.tonic.finalize_package(package, code);
+    }
+}
+
+fn doc(comments: &Comments) -> String {
+    let mut text = String::new();
+    comments.append_with_indent(0, &mut text);
+    text
 }

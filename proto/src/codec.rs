@@ -25,7 +25,7 @@ pub const ADMIN_REQUEST_BYTES: usize = 1 << 20;
 pub const LOG_REQUEST_BYTES: usize = 4 << 20;
 
 /// The size limit of a message type, in addition to the service's limit.
-fn length_max(message: TypeId) -> usize {
+pub(crate) fn length_max<M: 'static>() -> usize {
     let small_requests = [
         TypeId::of::<ConsumeRequest>(),
         TypeId::of::<FetchRequest>(),
@@ -34,12 +34,26 @@ fn length_max(message: TypeId) -> usize {
         TypeId::of::<MetadataRequest>(),
         TypeId::of::<SubscribeRequest>(),
     ];
-    if small_requests.contains(&message) { LOG_REQUEST_BYTES } else { usize::MAX }
+    if small_requests.contains(&TypeId::of::<M>()) { LOG_REQUEST_BYTES } else { usize::MAX }
+}
+
+pub(crate) fn check_length(length: usize, max: usize) -> Result<(), Status> {
+    if length > max {
+        return Err(Status::out_of_range(format!(
+            "a request of {length} bytes exceeds the limit of {max} for requests without records: split it into smaller requests"
+        )));
+    }
+    Ok(())
+}
+
+pub(crate) fn encode(message: &impl Message, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
+    buffer.reserve(message.encoded_len());
+    message.encode(buffer).map_err(|error| Status::internal(error.to_string()))
 }
 
 /// Buffers start small and grow to fit their message, so that a small message that is kept pins no large
 /// buffer. Encoded data is flushed from 32 KiB on, tonic's default.
-fn buffers() -> BufferSettings {
+pub(crate) fn buffers() -> BufferSettings {
     BufferSettings::new(64, 32 * 1024)
 }
 
@@ -68,10 +82,7 @@ where
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        BoundedDecoder {
-            decoder: ProstCodec::<T, U>::raw_decoder(buffers()),
-            length_max: length_max(TypeId::of::<U>()),
-        }
+        BoundedDecoder { decoder: ProstCodec::<T, U>::raw_decoder(buffers()), length_max: length_max::<U>() }
     }
 }
 
@@ -87,13 +98,7 @@ impl<U: Message + Default> Decoder for BoundedDecoder<U> {
     type Error = Status;
 
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
-        let length = buffer.remaining();
-        let max = self.length_max;
-        if length > max {
-            return Err(Status::out_of_range(format!(
-                "a request of {length} bytes exceeds the limit of {max} for requests without records: split it into smaller requests"
-            )));
-        }
+        check_length(buffer.remaining(), self.length_max)?;
         self.decoder.decode(buffer)
     }
 
@@ -111,8 +116,7 @@ impl<T: Message> Encoder for SizedEncoder<T> {
     type Error = Status;
 
     fn encode(&mut self, item: T, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.reserve(item.encoded_len());
-        item.encode(buffer).map_err(|error| Status::internal(error.to_string()))
+        encode(&item, buffer)
     }
 
     fn buffer_settings(&self) -> BufferSettings {

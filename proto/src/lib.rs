@@ -15,6 +15,7 @@ pub mod pubsub;
 pub mod schema_records;
 mod secrets;
 pub mod status;
+mod unary;
 
 pub use level::levels;
 
