@@ -2,9 +2,9 @@
 
 use prost::Message;
 use tonic::{Code, Status};
-use vltava_model::{ErrorClass, ErrorCode, NodeId, Offset, Refusal};
+use vltava_model::{Cause, ErrorClass, ErrorCode, NodeId, Offset, Refusal};
 
-use crate::v1::{ErrorAction, ErrorDetail, RpcAny, RpcStatus};
+use crate::v1::{ErrorAction, ErrorCause, ErrorDetail, RpcAny, RpcStatus};
 
 const DETAIL_TYPE: &str = "type.googleapis.com/vltava.v1.ErrorDetail";
 
@@ -26,7 +26,16 @@ pub fn detail(code: ErrorCode, message: impl Into<String>) -> ErrorDetail {
 
 impl From<Refusal> for ErrorDetail {
     fn from(refusal: Refusal) -> Self {
+        let cause = match refusal.cause {
+            None => ErrorCause::Unspecified,
+            Some(Cause::Quota) => ErrorCause::Quota,
+            Some(Cause::DeletionDisabled) => ErrorCause::DeletionDisabled,
+            Some(Cause::KeyWithoutSchemaId) => ErrorCause::KeyWithoutSchemaId,
+            Some(Cause::ValueWithoutSchemaId) => ErrorCause::ValueWithoutSchemaId,
+        };
         Self {
+            cause: cause.into(),
+            record_index: refusal.record_index,
             leader_id: refusal.leader.map(NodeId::get),
             log_start_offset: refusal.log_start.map(Offset::get),
             high_watermark: refusal.high_watermark.map(Offset::get),
@@ -45,6 +54,14 @@ impl From<ErrorDetail> for Refusal {
     fn from(detail: ErrorDetail) -> Self {
         Self {
             code: code_of(&detail),
+            cause: match detail.cause() {
+                ErrorCause::Unspecified => None,
+                ErrorCause::Quota => Some(Cause::Quota),
+                ErrorCause::DeletionDisabled => Some(Cause::DeletionDisabled),
+                ErrorCause::KeyWithoutSchemaId => Some(Cause::KeyWithoutSchemaId),
+                ErrorCause::ValueWithoutSchemaId => Some(Cause::ValueWithoutSchemaId),
+            },
+            record_index: detail.record_index,
             leader: detail.leader_id.map(NodeId::new),
             leader_epoch: None,
             log_start: detail.log_start_offset.map(Offset::new),
@@ -108,6 +125,20 @@ pub fn detail_of(status: &Status) -> ErrorDetail {
     })
 }
 
+const OUTVOTED_HEADER: &str = "vltava-outvoted";
+
+/// The response of a controller that refuses the leader. It has no detail, so that callers treat the controller as unreachable.
+pub fn outvoted() -> Status {
+    let mut status = Status::unavailable("it was outvoted by controllers that lack metadata");
+    status.metadata_mut().insert(OUTVOTED_HEADER, 1.into());
+    status
+}
+
+/// Whether a status is [`outvoted`].
+pub fn is_outvoted(status: &Status) -> bool {
+    status.metadata().contains_key(OUTVOTED_HEADER)
+}
+
 /// The message of a failed call's innermost cause: `Connection refused` instead of `transport error`.
 pub fn cause_of(status: &Status) -> String {
     let mut cause = std::error::Error::source(status);
@@ -158,6 +189,18 @@ fn grpc_code(code: ErrorCode) -> Code {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cause_and_a_records_index_reach_the_receiver() {
+        let invalid =
+            |cause| Refusal { cause, record_index: Some(2), ..Refusal::new(ErrorCode::InvalidRecord, "no") };
+        let causes = [None, Some(Cause::KeyWithoutSchemaId), Some(Cause::ValueWithoutSchemaId)];
+        for refusal in
+            causes.map(invalid).into_iter().chain([Refusal::over_quota("no"), Refusal::deletion_disabled()])
+        {
+            assert_eq!(refusal_of(&from_refusal(refusal.clone())), refusal);
+        }
+    }
 
     #[test]
     fn every_code_survives_the_status() {

@@ -44,11 +44,7 @@ enum VoterFault {
 impl VoterFault {
     fn of(voter: &QuorumReplica) -> Option<Self> {
         if let Some(why) = &voter.silence {
-            return Some(if why.contains("outvoted") {
-                Self::Outvoted
-            } else {
-                Self::Unreachable(why.clone())
-            });
+            return Some(if voter.is_outvoted { Self::Outvoted } else { Self::Unreachable(why.clone()) });
         }
         if !voter.answering_directory_id.is_empty() {
             return Some(Self::DiskReplaced(directory(&voter.answering_directory_id)));

@@ -61,7 +61,7 @@ pub fn check_produced_burst(caller: &Caller, bytes: usize) -> Result<(), Refusal
     let message = format!(
         "the request has {bytes} bytes, but the quota producer_byte_rate allows {max} at once: send smaller requests, or use PublishStream"
     );
-    Err(Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message))
+    Err(Refusal::over_quota(message))
 }
 
 /// Limits the size of one response to the burst that the client's quota allows.
@@ -78,7 +78,7 @@ fn admit_mutation(caller: &Caller) -> Result<(), Refusal> {
             "the client has created or deleted more partitions than its quota controller_mutation_rate allows: try again in {} s",
             wait.as_secs() + 1
         );
-        Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message)
+        Refusal::over_quota(message)
     })
 }
 

@@ -78,7 +78,7 @@ impl Context {
             self.throttle.add(wait);
             let message =
                 "the client has created or deleted more partitions than its quota controller_mutation_rate allows";
-            Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message)
+            Refusal::over_quota(message)
         })
     }
 

@@ -1,29 +1,30 @@
 //! Maps refusals to Kafka's error codes. [`super::handled_errors`] decides which of them a client gets.
 
-use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Refusal};
+use vltava_model::{Cause, ErrorCode, LeaderEpoch, NodeId, Refusal};
 
 pub const NONE: i16 = 0;
 
-// Codes that only this protocol has. `ErrorCode` is exhaustive in released Rust clients, so it cannot get them.
+// Codes that only this protocol has. `ErrorCode` has those that gRPC clients can get too.
 pub const REPLICA_NOT_AVAILABLE: i16 = 9;
 pub const LOG_DIR_NOT_FOUND: i16 = 57;
 pub const DELEGATION_TOKEN_AUTH_DISABLED: i16 = 61;
 pub const DELEGATION_TOKEN_REQUEST_NOT_ALLOWED: i16 = 64;
 pub const DELEGATION_TOKEN_AUTHORIZATION_FAILED: i16 = 65;
 pub const INVALID_PRINCIPAL_TYPE: i16 = 67;
-pub const TOPIC_DELETION_DISABLED: i16 = 73;
+const TOPIC_DELETION_DISABLED: i16 = 73;
 pub const UNKNOWN_SUBSCRIPTION_ID: i16 = 117;
 pub const TELEMETRY_TOO_LARGE: i16 = 118;
 pub const STREAMS_INVALID_TOPOLOGY: i16 = 130;
 
 /// The Kafka error code of a refusal.
 ///
-/// A full queue is no quota in Kafka's terms, and clients that expect quota errors only for admin requests
+/// A busy server is no quota in Kafka's terms, and clients that expect quota errors only for admin requests
 /// give up on that code. NOT_ENOUGH_REPLICAS is one that all clients retry, knowing that nothing was written.
 pub fn code(refusal: &Refusal) -> i16 {
-    match refusal.code {
-        ErrorCode::ThrottlingQuotaExceeded => ErrorCode::NotEnoughReplicas.number(),
-        code => code.number(),
+    match (refusal.code, refusal.cause) {
+        (ErrorCode::ThrottlingQuotaExceeded, None) => ErrorCode::NotEnoughReplicas.number(),
+        (_, Some(Cause::DeletionDisabled)) => TOPIC_DELETION_DISABLED,
+        (code, _) => code.number(),
     }
 }
 

@@ -22,7 +22,7 @@ use vltava_kafka::messages::elect_leaders_response::{
     ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
 use vltava_metadata::{ConfigTarget, TopicImage};
-use vltava_model::{ErrorCode, Refusal, TopicId};
+use vltava_model::{Cause, ErrorCode, Refusal, TopicId};
 use vltava_proto::v1::{
     self, ConfigSource, ElectionType, ErrorDetail, NamedPartition, NewTopic, ReplicaAssignment,
 };
@@ -106,7 +106,7 @@ pub async fn create(context: &Context, request: CreateTopicsRequest) -> CreateTo
     if !request.validate_only
         && let Err(refusal) = context.admit_mutation(STRICT_CREATION)
     {
-        let error_code = refusal.code.number();
+        let error_code = errors::code(&refusal);
         let refused =
             |topic: CreatableTopic| CreatableTopicResult { error_code, ..refused(topic.name, &refusal) };
         let topics = request.topics.into_iter().map(refused).collect();
@@ -262,7 +262,7 @@ pub async fn delete(context: &Context, request: DeleteTopicsRequest) -> DeleteTo
                 vec![(deletion_code(&refusal, context.version), Some(refusal.message)); requested.len()]
             }
         },
-        Err(refusal) => vec![(refusal.code.number(), Some(refusal.message)); requested.len()],
+        Err(refusal) => vec![(errors::code(&refusal), Some(refusal.message)); requested.len()],
     };
     let mut deleted = 0;
     let responses = requested.into_iter().zip(outcomes);
@@ -277,11 +277,10 @@ pub async fn delete(context: &Context, request: DeleteTopicsRequest) -> DeleteTo
     DeleteTopicsResponse { responses, ..DeleteTopicsResponse::default() }
 }
 
-/// The only policy that refuses a whole DeleteTopics request is `delete.topic.enable=false`.
+/// TOPIC_DELETION_DISABLED came with version 3.
 fn deletion_code(refusal: &Refusal, version: i16) -> i16 {
-    match (refusal.code, version) {
-        (ErrorCode::PolicyViolation, ..3) => ErrorCode::InvalidRequest.number(),
-        (ErrorCode::PolicyViolation, _) => errors::TOPIC_DELETION_DISABLED,
+    match refusal.cause {
+        Some(Cause::DeletionDisabled) if version < 3 => ErrorCode::InvalidRequest.number(),
         _ => errors::code(refusal),
     }
 }
@@ -295,13 +294,7 @@ pub async fn create_partitions(
     for topic in request.topics {
         let name = topic.name.clone();
         let result = add_partitions(context, topic, request.validate_only).await;
-        let is_known_to_client = |refusal: &Refusal| {
-            refusal.code == ErrorCode::ThrottlingQuotaExceeded && context.version >= STRICT_GROWTH
-        };
-        let (error_code, error_message) = match result {
-            Err(refusal) if is_known_to_client(&refusal) => (refusal.code.number(), Some(refusal.message)),
-            result => errors::code_and_message(&result),
-        };
+        let (error_code, error_message) = errors::code_and_message(&result);
         results.push(CreatePartitionsTopicResult { name, error_code, error_message });
     }
     CreatePartitionsResponse { results, ..CreatePartitionsResponse::default() }

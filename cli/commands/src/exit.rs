@@ -52,6 +52,8 @@ Exit codes:
 #[derive(Clone, Debug)]
 pub struct CliError {
     failure: Failure,
+    /// Of an error of the cluster.
+    code: Option<ErrorCode>,
     message: String,
 }
 
@@ -61,7 +63,7 @@ pub type CliResult<T = ()> = Result<T, CliError>;
 
 impl CliError {
     pub fn new(failure: Failure, message: impl fmt::Display) -> Self {
-        Self { failure, message: message.to_string() }
+        Self { failure, code: None, message: message.to_string() }
     }
 
     pub fn failed(message: impl fmt::Display) -> Self {
@@ -74,7 +76,7 @@ impl CliError {
 
     /// An error of the cluster.
     pub fn from_code(code: ErrorCode, message: impl fmt::Display) -> Self {
-        Self::new(failure_of(code), message)
+        Self { code: Some(code), ..Self::new(failure_of(code), message) }
     }
 
     /// Adds before the message what the command was doing.
@@ -86,6 +88,10 @@ impl CliError {
 
     pub const fn failure(&self) -> Failure {
         self.failure
+    }
+
+    pub const fn code(&self) -> Option<ErrorCode> {
+        self.code
     }
 
     pub fn exit_code(&self) -> ExitCode {

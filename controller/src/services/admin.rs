@@ -160,8 +160,8 @@ impl Admin for AdminService {
             Err(_) => None,
         };
         if self.members.is_outvoted() && leader != Some(self.me) {
-            // Its description would be of another history. Health recognises the word "outvoted".
-            return Err(Status::unavailable("it was outvoted by controllers that lack metadata"));
+            // Its description would be of another history.
+            return Err(status::outvoted());
         }
         let duplicate_seen_ms_ago =
             self.members.duplicate_seen_ago().map(|ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX));

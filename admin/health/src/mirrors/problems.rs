@@ -59,13 +59,11 @@ fn with_remedy(report: &MirrorProblem, what: String) -> Problem {
             "mirror-stalled",
             "check the source, and its properties file on each broker; the mirror retries".to_owned(),
         ),
-        // A copy of lost records can't be resumed, and must be saved before it is replaced.
-        Kind::Failed if report.cause.contains("`vltava mirror") => {
-            ("mirror-failed", format!("take one of these steps, and check the result with `{status}`"))
-        }
+        // The cause comes first: a copy of lost records can't be resumed, and must be saved before it is replaced.
         Kind::Failed => {
             let resync = CommandLine::new("mirror resync").operand(&report.mirror).option("--topic", &report.topic);
-            ("mirror-failed", format!("repair the source and run `{resume}`, or copy again with `{resync}`"))
+            let remedy = format!("take the steps that the cause names. If it names none, repair the source and run `{resume}`, or copy again with `{resync}`");
+            ("mirror-failed", remedy)
         }
         Kind::NotCopied => (
             "mirror-not-copied",

@@ -45,7 +45,9 @@ fn without_a_quorum_no_remedy_needs_one() {
 fn no_remedy_starts_or_empties_an_outvoted_node() {
     let health = Health::of(&snapshot_with(|snapshot| {
         without_node_3(snapshot);
-        snapshot.quorum.as_mut().unwrap().voters[2].silence = Some("it was outvoted".into());
+        let voter = &mut snapshot.quorum.as_mut().unwrap().voters[2];
+        voter.silence = Some("it refuses the leader".into());
+        voter.is_outvoted = true;
         snapshot.conditions[2].registration_refusal = Some("the controllers lack metadata".into());
         snapshot.conditions[2].retention_hold = Some("no majority agrees on the time".into());
     }));

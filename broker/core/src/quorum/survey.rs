@@ -32,6 +32,7 @@ pub async fn describe(state: &BrokerState) -> Result<DescribeQuorumResponse, Ref
         responses.extend(query(active).await);
     }
     let mut queried = BTreeMap::new();
+    let mut outvoted = BTreeSet::new();
     let mut directories = BTreeMap::new();
     let mut conditions = BTreeMap::new();
     let mut to_query: BTreeSet<String> = state.options.controllers.iter().cloned().collect();
@@ -51,6 +52,9 @@ pub async fn describe(state: &BrokerState) -> Result<DescribeQuorumResponse, Ref
             // A status with details comes from a running controller.
             let silence =
                 response.as_ref().err().filter(|status| status.details().is_empty()).map(status::cause_of);
+            if response.as_ref().is_err_and(status::is_outvoted) {
+                outvoted.insert(address.clone());
+            }
             if let Ok(response) = &response {
                 directories.insert(address.clone(), response.describer_directory_id.clone());
                 if let Some(condition) = response.describer_condition.clone() {
@@ -80,6 +84,7 @@ pub async fn describe(state: &BrokerState) -> Result<DescribeQuorumResponse, Ref
     };
     for replica in quorum.voters.iter_mut().chain(&mut quorum.observers) {
         replica.silence = queried.get(&replica.address).cloned().flatten();
+        replica.is_outvoted = outvoted.contains(&replica.address);
         replica.condition = conditions.get(&replica.address).cloned();
         let is_other = |id: &&bytes::Bytes| **id != replica.directory_id;
         replica.answering_directory_id =

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use vltava_model::batch::{Batch, RecordView};
 use vltava_model::configs::{SchemaValidation, SubjectStrategy, TopicConfig};
 use vltava_model::schema_registry::{Part, SchemaId};
-use vltava_model::{ErrorCode, Refusal, TopicId};
+use vltava_model::{Cause, ErrorCode, Refusal, TopicId};
 use vltava_registry::{Registry, Subject};
 
 use super::schema_log::{self, Freshness, READ_TIMEOUT};
@@ -107,10 +107,10 @@ impl SchemaIdCheck {
         batch.visit(|record| {
             let error = self.rules.iter_mut().find_map(|rule| {
                 let violation = rule.check(self.registry.as_deref(), &record).err()?;
-                Some(rule.explain(&violation))
+                Some((rule.explain(&violation), rule.cause(&violation)))
             });
-            if let Some(message) = error {
-                errors.add(record.offset.since(batch.header().base_offset) as u32, message);
+            if let Some((message, cause)) = error {
+                errors.add_with_cause(record.offset.since(batch.header().base_offset) as u32, message, cause);
             }
         })?;
         errors.into_result().inspect_err(|_| state.schemas.invalid_batches.add(1))
@@ -181,6 +181,14 @@ impl Rule {
 
     fn subject(&self) -> String {
         [&*self.topic, self.part.name()].join("-")
+    }
+
+    fn cause(&self, violation: &Violation) -> Option<Cause> {
+        match (violation, self.part) {
+            (Violation::MissingId, Part::Key) => Some(Cause::KeyWithoutSchemaId),
+            (Violation::MissingId, Part::Value) => Some(Cause::ValueWithoutSchemaId),
+            (Violation::UnknownId(_), _) => None,
+        }
     }
 
     fn explain(&self, violation: &Violation) -> String {

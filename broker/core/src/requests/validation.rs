@@ -4,7 +4,7 @@
 use vltava_model::batch::{Batch, Record, RecordView, RecordsSummary, TimestampType};
 use vltava_model::configs::TopicConfig;
 use vltava_model::timestamps::is_plausible_time;
-use vltava_model::{ErrorCode, Refusal};
+use vltava_model::{Cause, ErrorCode, Refusal};
 use vltava_schedule::{Timing, implausible_header_warning};
 
 /// Limit on the record errors of a rejected batch. Above it none is listed, and the error applies to the
@@ -111,6 +111,8 @@ fn validate_scheduled(
 pub(super) struct RecordErrors {
     count: usize,
     first: Vec<RecordError>,
+    /// Of the first record.
+    cause: Option<Cause>,
 }
 
 impl RecordErrors {
@@ -121,21 +123,34 @@ impl RecordErrors {
         }
     }
 
+    pub(super) fn add_with_cause(&mut self, index: u32, message: String, cause: Option<Cause>) {
+        if self.count == 0 {
+            self.cause = cause;
+        }
+        self.add(index, message);
+    }
+
     pub(super) fn into_result(self) -> Result<(), InvalidBatch> {
         if self.count == 0 { Ok(()) } else { Err(self.into_invalid_batch(ErrorCode::InvalidRecord)) }
     }
 
     fn into_invalid_batch(self, code: ErrorCode) -> InvalidBatch {
-        let Self { count, first: mut records } = self;
+        let Self { count, first: mut records, cause } = self;
+        let record_index = records.first().map(|record| record.index);
         let message = records.first().map_or_else(String::new, |RecordError { index, message }| {
             let others = if count > 1 { format!(" (and {} more)", count - 1) } else { String::new() };
-            format!("record {index} of the batch can't be stored{others}: {message}")
+            format!("{} can't be stored{others}: {message}", record_name(*index))
         });
         if count > RECORD_ERRORS_MAX {
             records.clear();
         }
-        InvalidBatch { refusal: Refusal::new(code, message), records }
+        InvalidBatch { refusal: Refusal { cause, record_index, ..Refusal::new(code, message) }, records }
     }
+}
+
+/// How a refusal's message names the record at [`Refusal::record_index`].
+pub fn record_name(index: u32) -> String {
+    format!("record {index} of the batch")
 }
 
 /// Lists the records that the topic rejects.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use clap::Args;
 use vltava_client::ClientError;
+use vltava_proto::v1::{ErrorCause, ErrorDetail};
 use vltava_schemas::client::Version;
 use vltava_schemas::{EncoderError, EngineError, Format, Part, RecordEncoder, SchemaChoice, SchemaEngine};
 
@@ -197,9 +198,11 @@ impl Serializer {
 
 /// Names the flag that helps if the topic validates schema ids.
 pub fn delivery_error(error: ClientError) -> CliError {
-    let part = ["key", "value"]
-        .into_iter()
-        .find(|part| error.message().contains(&format!("its {part} has no schema id")));
+    let part = match error.detail().map(ErrorDetail::cause) {
+        Some(ErrorCause::KeyWithoutSchemaId) => Some("key"),
+        Some(ErrorCause::ValueWithoutSchemaId) => Some("value"),
+        _ => None,
+    };
     let error = CliError::from(error);
     match part {
         Some(part) => CliError::new(

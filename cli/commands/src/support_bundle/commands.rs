@@ -75,7 +75,7 @@ async fn collect_one(
     let mut bundle = Bundle::default();
     match result {
         // Without an authorizer there are no ACLs to miss.
-        Err(error) if error.to_string().starts_with(&ErrorCode::SecurityDisabled.to_string()) => {}
+        Err(error) if error.code() == Some(ErrorCode::SecurityDisabled) => {}
         Err(error) if printed.is_empty() => bundle.missing.push((file.to_owned(), error)),
         Err(error) if ![HEALTH, QUORUM].contains(&file) => {
             bundle.missing.push((format!("part of {file}"), error))

@@ -196,7 +196,7 @@ codes! {
     InvalidRecord = 87, "INVALID_RECORD", GiveUp;
     /// Offsets of the partition were committed in a transaction that has not ended.
     UnstableOffsetCommit = 88, "UNSTABLE_OFFSET_COMMIT", Retry;
-    /// A queue is full; nothing was done.
+    /// The server is busy, or the client is over a quota; nothing was done.
     ThrottlingQuotaExceeded = 89, "THROTTLING_QUOTA_EXCEEDED", Retry;
     /// The producer was fenced by a newer one.
     ProducerFenced = 90, "PRODUCER_FENCED", GiveUp;

@@ -265,7 +265,6 @@ impl Sequence {
     }
 
     /// Whether `other` lies ahead, by less than half of all numbers, so that a wrap-around does not matter.
-    #[doc(hidden)]
     pub const fn precedes(self, other: Self) -> bool {
         let distance = other.0.wrapping_sub(self.0) & i32::MAX as u32;
         distance != 0 && distance < 1 << 30

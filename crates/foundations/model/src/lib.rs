@@ -43,7 +43,6 @@ pub mod fields;
 pub mod ids;
 pub mod key_hash;
 pub mod level;
-#[doc(hidden)]
 pub mod locking;
 mod mirror_state;
 pub mod offset_ranges;
@@ -55,7 +54,6 @@ pub mod seeded;
 mod send_and_sync;
 pub mod store_url;
 pub mod text;
-#[doc(hidden)]
 pub mod thresholds;
 pub mod tier;
 pub mod time;
@@ -73,5 +71,5 @@ pub use ids::*;
 pub use level::{Level, LevelRange};
 pub use mirror_state::MirrorState;
 pub use offset_ranges::OffsetRanges;
-pub use refusal::Refusal;
+pub use refusal::{Cause, Refusal};
 pub use time::Time;

@@ -2,12 +2,28 @@
 
 use crate::{ErrorCode, LeaderEpoch, NodeId, Offset};
 
+/// Which meaning an error code has, where a receiver acts on the difference. The codes are Kafka's and cannot grow with the
+/// broker; this type can. A node of an earlier release sends no cause.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Cause {
+    /// The client is over one of its quotas. Without this cause, `THROTTLING_QUOTA_EXCEEDED` means that the server is busy.
+    Quota,
+    /// `delete.topic.enable=false`.
+    DeletionDisabled,
+    /// The topic validates schema ids, and a record's key has none.
+    KeyWithoutSchemaId,
+    /// The same for a record's value.
+    ValueWithoutSchemaId,
+}
+
 /// The error of a request that failed, or whose outcome is unknown.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{code}: {message}")]
 pub struct Refusal {
     /// The error code for the client.
     pub code: ErrorCode,
+    /// Tells apart the meanings of the code.
+    pub cause: Option<Cause>,
     /// What is wrong and, where that is known, what to do.
     pub message: String,
     /// The node to ask instead, where that is known.
@@ -18,6 +34,8 @@ pub struct Refusal {
     pub log_start: Option<Offset>,
     /// For an offset that is out of range: the first one that can't be read yet.
     pub high_watermark: Option<Offset>,
+    /// For a batch with invalid records: the index of the first one.
+    pub record_index: Option<u32>,
 }
 
 impl Refusal {
@@ -25,6 +43,8 @@ impl Refusal {
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self {
             code,
+            cause: None,
+            record_index: None,
             message: message.into(),
             leader: None,
             leader_epoch: None,
@@ -40,10 +60,14 @@ impl Refusal {
     }
 
     /// The refusal of a whole DeleteTopics request with `delete.topic.enable=false`.
-    #[doc(hidden)]
     pub fn deletion_disabled() -> Self {
         let message = "topic deletion is disabled: remove delete.topic.enable=false from the nodes' config files, and restart them";
-        Self::new(ErrorCode::PolicyViolation, message)
+        Self { cause: Some(Cause::DeletionDisabled), ..Self::new(ErrorCode::PolicyViolation, message) }
+    }
+
+    /// The error for a client that is over one of its quotas.
+    pub fn over_quota(message: impl Into<String>) -> Self {
+        Self { cause: Some(Cause::Quota), ..Self::new(ErrorCode::ThrottlingQuotaExceeded, message) }
     }
 
     /// The error for an unknown topic. It begins like Kafka's message, which scripts search for.

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use tonic::{Code, Status};
+use vltava_broker_core::requests::validation;
 use vltava_model::{ErrorCode, Offset, Refusal};
 use vltava_proto::pubsub::{PublishFailure, PublishResponse, PublishResult};
 
@@ -61,9 +62,7 @@ impl RequestOutcome {
                 PublishResult { partition: group.partition.get(), offset };
         }
         let Err(mut failure) = result else { return };
-        if let Some(message) =
-            renumber(&failure.refusal.message, &group.indexes).filter(|_| failure.is_rejection())
-        {
+        if let Some(message) = renumber(&failure.refusal, &group.indexes).filter(|_| failure.is_rejection()) {
             failure.refusal.message = message;
         }
         let BatchFailure { ref refusal, is_retriable, is_in_doubt } = failure;
@@ -115,10 +114,11 @@ impl RequestOutcome {
     }
 }
 
-/// Leaders name an invalid record only in their message, by its position in a batch that the client never saw.
-fn renumber(message: &str, indexes: &[u32]) -> Option<String> {
-    let (position, rest) = message.strip_prefix("record ")?.split_once(" of the batch")?;
-    Some(format!("record {} of the request{rest}", indexes.get(position.parse::<usize>().ok()?)?))
+/// A leader names an invalid record by its position in a batch that the client never saw.
+fn renumber(refusal: &Refusal, indexes: &[u32]) -> Option<String> {
+    let position = refusal.record_index?;
+    let name = format!("record {} of the request", indexes.get(position as usize)?);
+    Some(refusal.message.replacen(&validation::record_name(position), &name, 1))
 }
 
 #[cfg(test)]
@@ -137,10 +137,6 @@ mod tests {
         }
         let config = TopicConfig { timestamp_after_max_ms: 10, ..TopicConfig::default() };
         let refusal = validate(batch.build_batch(), &config, 1, usize::MAX).unwrap_err().refusal;
-        assert!(
-            renumber(&refusal.message, &[4, 6])
-                .unwrap()
-                .starts_with("record 6 of the request can't be stored")
-        );
+        assert!(renumber(&refusal, &[4, 6]).unwrap().starts_with("record 6 of the request can't be stored"));
     }
 }

@@ -85,7 +85,6 @@ pub const CLUSTER: &str = "kafka-cluster";
 /// The wildcard in an entry: any name, any host, or after `User:` any user.
 pub const ANY: &str = "*";
 /// The start of a principal that names a group in a token.
-#[doc(hidden)]
 pub const GROUP_PREFIX: &str = "Group:";
 
 /// An entry of an access control list.

@@ -99,7 +99,6 @@ const fn group(name: &'static str, kind: ConfigKind, default: &'static str, doc:
 const NO_WARM_UP: &str = "Has no effect: the assignor creates no warm-up tasks.";
 
 /// Group configs without effect.
-#[doc(hidden)]
 pub static GROUP_KEYS: &[&ConfigKey] = &[
     &group("consumer.assignor.offload.enable", ConfigKind::Boolean, "true", MANAGED_BY_BROKER),
     &group("share.assignment.interval.ms", integer(0, INT), "1000", MANAGED_BY_BROKER),

@@ -12,7 +12,6 @@ pub struct BrokerLimits {
     /// `log.journal.max.bytes`.
     pub journal_bytes: u64,
     /// `log.journal.max.age.ms`.
-    #[doc(hidden)]
     pub journal_age: Duration,
     /// `log.cleaner.backoff.ms`.
     pub cleaner_backoff: Duration,

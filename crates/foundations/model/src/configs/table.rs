@@ -247,7 +247,6 @@ keys! {
         ConfigKind::Boolean, "false", "false",
         "Whether an out-of-sync replica can become leader when no other is available. Acknowledged records \
          that it lacks are lost.");
-    #[doc(hidden)]
     UNSAFE_LEADER_ACKS_ENABLE = cluster_wide_default("unsafe.leader.acks.enable", "unsafe.leader.acks.enable",
         ConfigKind::Boolean, "false", "true",
         "Whether the leader alone acknowledges a write with acks=1, as in Kafka. A change of leader can then \
@@ -364,7 +363,6 @@ keys! {
         "The size to which the journal of a log directory can grow when many partitions are written. It also \
          stays within a quarter of the free disk space, but can always have four files. A start after a crash \
          reads all of it.");
-    #[doc(hidden)]
     LOG_JOURNAL_MAX_AGE_MS = broker("log.journal.max.age.ms", integer(1_000, i64::MAX), "3600000", "6h",
         "How long the journal keeps its copy of a record, in milliseconds, and so how long a deleted record can \
          remain there. When any of its data is this old, the journal is checkpointed and its files are replaced, \
@@ -413,16 +411,13 @@ keys! {
 
 keys! {
     /// The OAuth configs on which all nodes must agree, so a node's config file cannot set them.
-    #[doc(hidden)]
     OAUTH_KEYS:
-    #[doc(hidden)]
     GROUPS_CLAIM = cluster("sasl.oauthbearer.groups.claim.name", ConfigKind::Text, "", "realm_access.roles",
         "The token claim that lists a user's groups, with dots between the names of nested claims. Setting it \
          activates the ACLs of Group: principals. Kafka has no such config.");
 }
 
 /// Whether a config decides whose ACLs apply to a client. Changing it needs the permission to change ACLs.
-#[doc(hidden)]
 pub fn maps_principals(name: &str) -> bool {
     name == KERBEROS_PRINCIPAL_RULES.name() || name == GROUPS_CLAIM.name()
 }
