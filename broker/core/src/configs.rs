@@ -80,13 +80,6 @@ pub fn share_group(image: &Image, options: &BrokerOptions, group: &str) -> Share
     ShareConfig::resolve(&[&own, &file]).unwrap_or_default()
 }
 
-/// A share group's `errors.deadletterqueue.max.rounds`, with the same fallback as [`share_group`].
-pub fn dead_letter_rounds_max(image: &Image, group: &str) -> Option<u64> {
-    let target = ConfigTarget::Group(group.into());
-    let own = |name: &str| image.configs().value(&target, name);
-    configs::share::dead_letter_rounds_max(&[&own]).unwrap_or_default()
-}
-
 /// A config's effective value, and the values that it overrides.
 pub struct EffectiveConfig {
     pub name: &'static str,

@@ -62,9 +62,12 @@ fn kind(kind: PropertyKind) -> i8 {
     match kind {
         PropertyKind::Shared(key) => match key.kind {
             ConfigKind::Boolean => BOOLEAN,
-            ConfigKind::List(_) | ConfigKind::Groups | ConfigKind::Racks | ConfigKind::Replicas => LIST,
-            ConfigKind::Ratio => DOUBLE,
-            ConfigKind::Limit { .. } if key.is_double() => DOUBLE,
+            ConfigKind::List(_)
+            | ConfigKind::Groups
+            | ConfigKind::Items
+            | ConfigKind::Racks
+            | ConfigKind::Replicas => LIST,
+            ConfigKind::Ratio | ConfigKind::Rate { .. } => DOUBLE,
             ConfigKind::Word(_)
             | ConfigKind::RecordFormat
             | ConfigKind::OffsetReset

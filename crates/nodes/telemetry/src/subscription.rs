@@ -16,9 +16,6 @@ const PATTERN_BYTES_MAX: usize = 64 << 10;
 /// As in Kafka, this is also the longest interval that a client gets.
 const DEFAULT_INTERVAL_MS: u32 = 300_000;
 
-/// The only kind that is a list of arbitrary items. `ConfigKind` is exhaustive, so it cannot get another.
-const LIST: ConfigKind = ConfigKind::Groups;
-
 /// The configs of a subscription, sorted by name.
 pub static KEYS: [&ConfigKey; 3] = [&INTERVAL_MS, &MATCH, &METRICS];
 
@@ -30,12 +27,12 @@ static INTERVAL_MS: ConfigKey = key(
 );
 static MATCH: ConfigKey = key(
     "match",
-    LIST,
+    ConfigKind::Items,
     "",
     "The conditions that a client must meet, each as SELECTOR=PATTERN. Empty for all clients.",
 );
 static METRICS: ConfigKey =
-    key("metrics", LIST, "", "Prefixes of the names of the metrics to collect, or * for all.");
+    key("metrics", ConfigKind::Items, "", "Prefixes of the names of the metrics to collect, or * for all.");
 
 const fn key(name: &'static str, kind: ConfigKind, default: &'static str, doc: &'static str) -> ConfigKey {
     ConfigKey {

@@ -39,7 +39,7 @@ pub fn unlimited_groups(state: &BrokerState) -> Vec<String> {
         let config = configs::share_group(&image, &state.options, group);
         let topic = image.topic_named(config.dead_letter_topic.as_deref()?)?;
         let is_forwarding = state.topic_config(topic.id).delivery.is_some();
-        (is_forwarding && configs::dead_letter_rounds_max(&image, group).is_none()).then(|| group.to_string())
+        (is_forwarding && config.dead_letter_rounds_max.is_none()).then(|| group.to_string())
     });
     groups.take(REPORTED_MAX).collect()
 }

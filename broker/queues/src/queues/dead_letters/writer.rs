@@ -148,8 +148,7 @@ async fn build(
         );
     }
     let is_forwarding = state.topic_config(destination).delivery.is_some();
-    let rounds_max =
-        configs::dead_letter_rounds_max(&state.image(), queue.group.as_str()).filter(|_| is_forwarding);
+    let rounds_max = queue.config.load().dead_letter_rounds_max.filter(|_| is_forwarding);
     let is_copied = queue.config.load().copies_dead_letters;
     let needs_original =
         is_copied || rounds_max.is_some() || state.topic_config(source.topic).takes_dead_letters;

@@ -29,7 +29,7 @@ pub enum ConfigError {
         name: &'static str,
     },
     /// The value is of the wrong type or out of range.
-    #[error("Invalid value {} for configuration {name}: it takes {}", shortened(.value), .expected.describe(.name))]
+    #[error("Invalid value {} for configuration {name}: it takes {expected}", shortened(.value))]
     InvalidValue {
         /// The config's name.
         name: &'static str,

@@ -85,6 +85,12 @@ pub enum ConfigKind {
         /// The minimum, apart from -1.
         min: i64,
     },
+    /// Bytes per second, or -1 for an automatic value. Kafka has it as a double, so `1.0E8` is valid too; a fraction is
+    /// rounded down.
+    Rate {
+        /// The minimum, apart from -1.
+        min: i64,
+    },
     /// `true` or `false`.
     Boolean,
     /// One of these words.
@@ -95,6 +101,8 @@ pub enum ConfigKind {
     Ratio,
     /// Ids of consumer groups, with commas between them; empty for none.
     Groups,
+    /// Any items, with commas between them; empty for none.
+    Items,
     /// Replicas of a topic, each as `PARTITION:BROKER`, with commas between them; `*` for all, empty for
     /// none.
     Replicas,
@@ -127,6 +135,8 @@ impl fmt::Display for ConfigKind {
             Self::Integer { min, max: i64::MAX } => write!(f, "an integer of at least {min}"),
             Self::Integer { min, max } => write!(f, "an integer from {min} to {max}"),
             Self::Limit { min } => write!(f, "an integer of at least {min}, or -1 for no limit"),
+            Self::Rate { min } => write!(f, "a number of at least {min}, or -1 for an automatic value"),
+            Self::Items => f.write_str("items with commas between them, or nothing"),
             Self::Boolean => f.write_str("true or false"),
             Self::Word([word, ""]) => write!(f, "{word} or nothing"),
             Self::Word(words) => write!(f, "one of {}", words.join(", ")),
@@ -150,9 +160,9 @@ impl fmt::Display for ConfigKind {
 /// A parsed value within its config's range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ConfigValue {
-    /// Of [`ConfigKind::Integer`] or [`ConfigKind::Limit`].
+    /// Of [`ConfigKind::Integer`], [`ConfigKind::Limit`] or [`ConfigKind::Rate`].
     Integer(i64),
-    /// The -1 of [`ConfigKind::Limit`].
+    /// The -1 of [`ConfigKind::Limit`] or [`ConfigKind::Rate`].
     NoLimit,
     /// Of [`ConfigKind::Boolean`].
     Boolean(bool),
@@ -162,7 +172,7 @@ pub enum ConfigValue {
     List(u32),
     /// Of [`ConfigKind::Ratio`], in millionths.
     Ratio(u32),
-    /// Of [`ConfigKind::Groups`]: [`groups`] reads them from the text.
+    /// Of [`ConfigKind::Groups`] or [`ConfigKind::Items`]: [`groups`] reads them from the text.
     Groups,
     /// Of [`ConfigKind::Replicas`].
     Replicas,
@@ -214,12 +224,6 @@ impl ConfigKey {
         }
     }
 
-    /// Whether it is a double in Kafka, so that `1.0E8` is valid too. A limit's fraction is rounded down.
-    pub fn is_double(&self) -> bool {
-        self.kind == ConfigKind::Ratio
-            || self.cluster_name == table::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND.cluster_name
-    }
-
     /// Like [`Self::parse`], but a topic's own list may be empty. A default may not: an unset variable in a template
     /// would turn off retention for all topics.
     ///
@@ -237,11 +241,13 @@ impl ConfigKey {
     /// # Errors
     /// [`ConfigError::InvalidValue`].
     pub fn parse(&self, text: &str) -> Result<ConfigValue, ConfigError> {
-        let value = self.kind.parse(text.trim(), self.is_double()).ok_or_else(|| {
-            ConfigError::InvalidValue { name: self.name(), value: text.to_owned(), expected: self.kind }
+        let value = self.kind.parse(text.trim()).ok_or_else(|| ConfigError::InvalidValue {
+            name: self.name(),
+            value: text.to_owned(),
+            expected: self.kind,
         })?;
         match self.instead {
-            Some(instead) if self.kind.parse(self.default, self.is_double()) != Some(value) => {
+            Some(instead) if self.kind.parse(self.default) != Some(value) => {
                 Err(ConfigError::Unavailable { name: self.name(), value: text.to_owned(), instead })
             }
             _ => Ok(value),
@@ -250,30 +256,21 @@ impl ConfigKey {
 }
 
 impl ConfigKind {
-    /// Describes the valid values of the config `name`, which is of this kind.
-    pub fn describe(self, name: &str) -> String {
-        match self {
-            // This enum is exhaustive, so the cleaner's rate cannot have a variant of its own.
-            Self::Limit { min } if name == table::LOG_CLEANER_IO_MAX_BYTES_PER_SECOND.cluster_name => {
-                format!("a number of at least {min}, or -1 for an automatic value")
-            }
-            _ => self.to_string(),
-        }
-    }
-
     /// Parses a trimmed value; `None` if it is invalid.
-    fn parse(self, trimmed: &str, is_double: bool) -> Option<ConfigValue> {
-        // The cast saturates, because Kafka's value for "no limit" is the largest double.
-        let integer =
-            || plain_integer(trimmed).or_else(|| Some(double(trimmed).filter(|_| is_double)? as i64));
+    fn parse(self, trimmed: &str) -> Option<ConfigValue> {
+        let limit = |value: i64, min: i64| match value {
+            -1 => Some(ConfigValue::NoLimit),
+            _ => (value >= min).then_some(ConfigValue::Integer(value)),
+        };
         match self {
             ConfigKind::Integer { min, max } => {
-                integer().filter(|value| (min..=max).contains(value)).map(ConfigValue::Integer)
+                plain_integer(trimmed).filter(|value| (min..=max).contains(value)).map(ConfigValue::Integer)
             }
-            ConfigKind::Limit { min } => match integer() {
-                Some(-1) => Some(ConfigValue::NoLimit),
-                other => other.filter(|value| *value >= min).map(ConfigValue::Integer),
-            },
+            ConfigKind::Limit { min } => limit(plain_integer(trimmed)?, min),
+            // The cast saturates, because Kafka's value for "no limit" is the largest double.
+            ConfigKind::Rate { min } => {
+                limit(plain_integer(trimmed).or_else(|| Some(double(trimmed)? as i64))?, min)
+            }
             ConfigKind::Boolean if trimmed.eq_ignore_ascii_case("true") => Some(ConfigValue::Boolean(true)),
             ConfigKind::Boolean if trimmed.eq_ignore_ascii_case("false") => Some(ConfigValue::Boolean(false)),
             ConfigKind::Boolean => None,
@@ -282,7 +279,7 @@ impl ConfigKind {
             }
             ConfigKind::List(words) => listed(words, trimmed).map(ConfigValue::List),
             ConfigKind::Ratio => millionths(trimmed).map(ConfigValue::Ratio),
-            ConfigKind::Groups => {
+            ConfigKind::Groups | ConfigKind::Items => {
                 let is_whole = trimmed.is_empty() || trimmed.split(',').all(|id| !id.trim().is_empty());
                 is_whole.then_some(ConfigValue::Groups)
             }

@@ -103,14 +103,6 @@ pub enum BackoffMode {
     Exponential,
 }
 
-/// Resolves `errors.deadletterqueue.max.rounds`. [`ShareConfig`] is exhaustive, so it cannot get another field.
-///
-/// # Errors
-/// When the value is invalid.
-pub fn dead_letter_rounds_max<'l, 'v>(layers: &'l [Layer<'l, 'v>]) -> Result<Option<u64>, ConfigError> {
-    Resolver { topic: None, brokers: layers }.limit(&DEAD_LETTER_MAX_ROUNDS)
-}
-
 /// The effective configs of a share group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ShareConfig {
@@ -146,6 +138,8 @@ pub struct ShareConfig {
     pub dead_letter_topic: Option<Arc<str>>,
     /// `errors.deadletterqueue.copy.record.enable`.
     pub copies_dead_letters: bool,
+    /// `errors.deadletterqueue.max.rounds`.
+    pub dead_letter_rounds_max: Option<u64>,
 }
 
 impl ShareConfig {
@@ -185,6 +179,7 @@ impl ShareConfig {
             record_ttl_ms: layers.limit(&RECORD_TTL_MS)?,
             dead_letter_topic: (!dead_letter_topic.is_empty()).then(|| dead_letter_topic.into()),
             copies_dead_letters: layers.boolean(&DEAD_LETTER_COPY_RECORD)?,
+            dead_letter_rounds_max: layers.limit(&DEAD_LETTER_MAX_ROUNDS)?,
         })
     }
 }

@@ -370,7 +370,7 @@ keys! {
     LOG_CLEANER_BACKOFF_MS = broker("log.cleaner.backoff.ms", integer(100, 86_400_000), "15000", "1m",
         "The interval between checks for logs that are due for compaction, in milliseconds.");
     LOG_CLEANER_IO_MAX_BYTES_PER_SECOND = broker("log.cleaner.io.max.bytes.per.second",
-        ConfigKind::Limit { min: 1 << 16 }, "-1", "100MiB",
+        ConfigKind::Rate { min: 1 << 16 }, "-1", "100MiB",
         "The maximum read and write throughput of compaction on a broker. With -1, it starts at 32 MiB/s and \
          rises with the compaction backlog.");
     LOG_SCRUBBER_IO_MAX_BYTES_PER_SECOND = broker("log.scrubber.io.max.bytes.per.second",

@@ -383,9 +383,9 @@ fn another(key: &ConfigKey) -> Option<String> {
     let candidates = match key.kind {
         ConfigKind::Integer { min: -1, max: i64::MAX } => vec![0, 1],
         ConfigKind::Integer { min, max } => vec![min, max],
-        ConfigKind::Limit { min } => vec![min, min + 1],
+        ConfigKind::Limit { min } | ConfigKind::Rate { min } => vec![min, min + 1],
         ConfigKind::Boolean => return Some((key.default == "false").to_string()),
-        ConfigKind::Groups | ConfigKind::Racks => return Some("billing".to_owned()),
+        ConfigKind::Groups | ConfigKind::Items | ConfigKind::Racks => return Some("billing".to_owned()),
         ConfigKind::Replicas => return Some("*".to_owned()),
         ConfigKind::Word(words) => {
             return words.iter().find(|word| **word != key.default).map(|word| (*word).to_owned());
@@ -446,8 +446,7 @@ fn every_config_of_share_groups_has_a_reader() {
     for key in share::KEYS {
         let value = another(key).expect("a config with one value is none");
         let set = BTreeMap::from([(key.cluster_name, value.as_str())]);
-        let is_read = share::ShareConfig::resolve(&[&layer(&set)]).unwrap() != default
-            || share::dead_letter_rounds_max(&[&layer(&set)]).unwrap().is_some();
+        let is_read = share::ShareConfig::resolve(&[&layer(&set)]).unwrap() != default;
         assert!(is_read, "{}", key.name());
     }
 }

@@ -24,7 +24,7 @@ pub(super) fn properties() -> impl Iterator<Item = Property> {
 
 /// Describes the values of such a property.
 pub(super) fn describe(key: &ConfigKey) -> String {
-    let values = key.kind.describe(key.name());
+    let values = key.kind.to_string();
     match unit(key) {
         None => values,
         Some(Unit::Millis) => format!("{values}, or a duration as in \"30s\""),
@@ -89,7 +89,7 @@ enum Unit {
 }
 
 fn is_number(key: &ConfigKey) -> bool {
-    matches!(key.kind, ConfigKind::Integer { .. } | ConfigKind::Limit { .. })
+    matches!(key.kind, ConfigKind::Integer { .. } | ConfigKind::Limit { .. } | ConfigKind::Rate { .. })
 }
 
 fn unit(key: &ConfigKey) -> Option<Unit> {

@@ -34,7 +34,7 @@ pub(super) fn nearest_bound(property: &Property, text: &str) -> Option<i64> {
         | PropertyKind::Bytes { min, max } => min..=max,
         PropertyKind::Shared(key) => match key.kind {
             ConfigKind::Integer { min, max } => min..=max,
-            ConfigKind::Limit { min } => min..=i64::MAX,
+            ConfigKind::Limit { min } | ConfigKind::Rate { min } => min..=i64::MAX,
             _ => return None,
         },
         _ => return None,
