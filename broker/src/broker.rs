@@ -1,6 +1,5 @@
 //! A broker's lifecycle: starts directories, shards, session and listener, and stops them in reverse order.
 
-use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,24 +11,24 @@ use vltava_access::ListenerAccess;
 use vltava_broker_core::connectivity::{isolation, suspects};
 use vltava_broker_core::controller_client::producer_ids;
 use vltava_broker_core::directories::{Directories, OpenError, OpenInput};
-use vltava_broker_core::options::{BrokerOptions, FatalReason};
+use vltava_broker_core::options::BrokerOptions;
 use vltava_broker_core::quorum::reconcile::{FEED_QUEUE, Reconciler};
 use vltava_broker_core::quorum::session::{self, SessionControl};
-use vltava_broker_core::quorum::{damage, deleted_topics, duplicates, isr, repair_sources};
+use vltava_broker_core::quorum::{
+    damage, deleted_topics, directory_reports, duplicates, isr, repair_sources,
+};
 use vltava_broker_core::requests::disks::{self, Directory};
+use vltava_broker_core::shard::Shards;
 use vltava_broker_core::shard::command::Command;
 use vltava_broker_core::shard::handle::ShardHandle;
 use vltava_broker_core::shard::proposal::Proposals;
 use vltava_broker_core::shard::worker::Worker;
-use vltava_broker_core::shard::{MAINTENANCE_INTERVAL, Shards};
 use vltava_broker_core::state::BrokerState;
-use vltava_broker_core::{configs, directory_mover, disk_reports, scrubber};
-use vltava_broker_groups::groups::{GroupCoordinators, consumed};
+use vltava_broker_core::{directory_mover, directory_upkeep, disk_reports, scrubber};
 use vltava_broker_grpc::listener::GrpcListeners;
 use vltava_broker_registry::SchemaRegistry;
 use vltava_broker_services::services::Services;
 use vltava_node::metrics::Sample;
-use vltava_proto::v1::{AssignDirectoriesRequest, DirectoryAssignment};
 use vltava_threads::{JoinHandle, Notifier, queue};
 use vltava_transport::{ConnectionLimits, Listener};
 
@@ -102,7 +101,7 @@ impl Broker {
         spawn(Box::pin(isr::run(state.clone(), proposed)));
         let (shards, threads) = start_shards(&state, &proposals)?;
         let (moved, moves) = mpsc::unbounded_channel();
-        spawn(Box::pin(report_directories(state.clone(), moves)));
+        spawn(Box::pin(directory_reports::run(state.clone(), moves)));
         let (feed, received) = mpsc::channel(FEED_QUEUE);
         spawn(Box::pin(Reconciler::new(state.clone(), shards.clone(), moved).run(received)));
         let (wants_shutdown, shutdown_requests) = watch::channel(false);
@@ -117,15 +116,14 @@ impl Broker {
         spawn(Box::pin(deleted_topics::run(state.clone())));
         let schema_registry = Arc::new(SchemaRegistry::new(state.clone()));
         let services = features::services(&state, schema_registry.clone());
-        spawn(Box::pin(maintain(services.groups.clone(), shards.clone())));
-        spawn(Box::pin(watch_directories(state.clone(), shards.clone())));
-        spawn(Box::pin(save_watermarks(state.clone())));
-        spawn(Box::pin(clean_up_replicas(state.clone())));
+        spawn(Box::pin(directory_upkeep::watch_failures(state.clone(), shards.clone())));
+        spawn(Box::pin(directory_upkeep::save_watermarks(state.clone())));
+        spawn(Box::pin(directory_upkeep::clean_up_replicas(state.clone())));
         spawn(Box::pin(disks::watch(state.clone())));
         spawn(Box::pin(disk_reports::run(state.clone())));
         spawn(Box::pin(directory_mover::run(state.clone())));
         spawn(Box::pin(scrubber::run(state.clone())));
-        for task in services.background_tasks() {
+        for task in services.background_tasks(&shards) {
             spawn(task);
         }
         spawn(Box::pin(producer_ids::keep_reserve(state.producer_ids.clone())));
@@ -171,166 +169,6 @@ fn start_shards(
         threads.push(thread);
     }
     Ok((Shards::new(handles), threads))
-}
-
-/// Reports the directory of each replica to the controller, and retries until it succeeds.
-async fn report_directories(
-    state: Arc<BrokerState>,
-    mut moves: mpsc::UnboundedReceiver<Vec<vltava_model::TopicPartition>>,
-) {
-    let mut pending: BTreeSet<vltava_model::TopicPartition> = BTreeSet::new();
-    loop {
-        if pending.is_empty() {
-            match moves.recv().await {
-                Some(moved) => pending.extend(moved),
-                None => return,
-            }
-        }
-        while let Ok(moved) = moves.try_recv() {
-            pending.extend(moved);
-        }
-        // A redundant report that arrived after a move would mark the replica as empty.
-        pending.retain(|partition| {
-            state
-                .image()
-                .partition(*partition)
-                .is_some_and(|it| it.directory_of(state.node_id) != state.directories.of(*partition))
-        });
-        if pending.is_empty() {
-            continue;
-        }
-        // A controller before 0.6.0 refuses a whole request that names a failed directory, so those come last.
-        let is_online =
-            |partition| state.directories.of(partition).is_some_and(|id| state.directories.is_working(id));
-        let has_online = pending.iter().copied().any(is_online);
-        let batch: Vec<_> =
-            pending.iter().copied().filter(|it| is_online(*it) == has_online).take(5_000).collect();
-        let assignments = batch.iter().filter_map(|partition| {
-            let directory = state.directories.of(*partition)?;
-            Some(DirectoryAssignment {
-                topic_id: partition.topic.to_wire(),
-                partition: partition.partition.get(),
-                directory_id: directory.to_wire(),
-            })
-        });
-        let request = AssignDirectoriesRequest {
-            broker_id: state.node_id.get(),
-            broker_epoch: state.broker_epoch().get(),
-            assignments: assignments.collect(),
-        };
-        let reported = match state.controller.controller().await {
-            Ok(mut controller) => controller.assign_directories(request).await,
-            Err(status) => Err(status),
-        };
-        match reported {
-            Ok(response) => {
-                state
-                    .wait_for_metadata(vltava_model::MetadataOffset::new(
-                        response.into_inner().metadata_offset,
-                    ))
-                    .await;
-                for partition in batch {
-                    pending.remove(&partition);
-                }
-            }
-            Err(status) => {
-                tracing::debug!(%status, "cannot report the replicas' directories to the controller yet");
-                tokio::time::sleep(Duration::from_millis(500)).await;
-            }
-        }
-    }
-}
-
-async fn maintain(groups: Arc<GroupCoordinators>, shards: Shards) {
-    let state = &groups.state;
-    let mut ticks = tokio::time::interval(MAINTENANCE_INTERVAL);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut last_retention = Instant::now();
-    let mut asker = consumed::ConsumedOffsetsFetcher::default();
-    loop {
-        tokio::select! {
-            _ = ticks.tick() => {}
-            () = state.clock.corrected.notified() => {}
-        }
-        let retention = last_retention.elapsed() >= state.options.retention_interval;
-        if retention {
-            last_retention = Instant::now();
-            state.clock.report();
-            let image = state.image();
-            state.topics.forget(|topic| image.topic_named(topic).is_some());
-        }
-        asker.refresh(&groups, retention).await;
-        for shard in shards.iter() {
-            shard.send_waiting(Command::Maintain { retention }).await;
-        }
-        let journal_bytes = state.limits().journal_bytes;
-        let journal_age = state.limits().journal_age;
-        let disk_max_percent = configs::healing(&state.image(), &state.options).disk_max_percent;
-        let directories = state.directories.clone();
-        let reserving = vltava_threads::offload_waiting(move || {
-            directories.measure_fullness(disk_max_percent);
-            directories.limit_journals(journal_bytes);
-            directories.erase_journals(journal_age);
-            directories.set_room_aside();
-        });
-        if let Err(error) = reserving.await {
-            std::panic::resume_unwind(error.into_panic());
-        }
-    }
-}
-
-/// Writes the high watermarks that the shards record during maintenance, the broker epoch and the metadata
-/// position. It is a task of its own, so that a slow disk does not delay maintenance.
-async fn save_watermarks(state: Arc<BrokerState>) {
-    loop {
-        // At the pace of maintenance it would write the previous round's values. Unchanged ones are not written.
-        vltava_threads::next_tick(MAINTENANCE_INTERVAL / 5).await;
-        let state = state.clone();
-        let save = move || {
-            state.directories.save_watermarks();
-            state.store_evidence(&state.image());
-        };
-        vltava_threads::joined(vltava_threads::offload_waiting(save)).await;
-    }
-}
-
-async fn clean_up_replicas(state: Arc<BrokerState>) {
-    loop {
-        vltava_threads::next_tick(MAINTENANCE_INTERVAL).await;
-        // Only an unfenced broker has caught up with the metadata.
-        let is_unfenced = *state.activity().borrow();
-        if is_unfenced {
-            let state = state.clone();
-            let expire = move || {
-                state.directories.forget_removed(|| state.image());
-                state.directories.expire_quarantined(state.node_id, || state.image());
-            };
-            vltava_threads::joined(vltava_threads::offload_waiting(expire)).await;
-        }
-    }
-}
-
-/// Takes partitions of failed directories offline, and ends the process when none is left.
-async fn watch_directories(state: Arc<BrokerState>, shards: Shards) {
-    let mut failures = state.directories.failures();
-    let mut known = BTreeSet::new();
-    loop {
-        // A directory may have failed before this task first ran.
-        let failed = failures.borrow_and_update().clone();
-        for directory in failed.difference(&known) {
-            for shard in shards.iter() {
-                shard.send_waiting(Command::DirectoryFailed { directory: *directory }).await;
-            }
-        }
-        known = failed;
-        if state.directories.working().is_empty() {
-            let why = "every log directory has failed: replace the disk, then start again".to_owned();
-            (state.options.fatal)(FatalReason::LogDirectories, why);
-        }
-        if failures.changed().await.is_err() {
-            return;
-        }
-    }
 }
 
 /// Waits until the broker stops.

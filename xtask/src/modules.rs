@@ -68,7 +68,7 @@ const LAYERS: &[&[&str]] = &[
     &["state"],
     &["shard"],
     &["connectivity", "replication", "quorum"],
-    &["directory_mover", "disk_reports", "requests", "scrubber"],
+    &["directory_mover", "directory_upkeep", "disk_reports", "requests", "scrubber"],
     &["supervisor"],
     &["coordinators", "limits"],
     &["groups"],

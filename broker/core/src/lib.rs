@@ -9,7 +9,7 @@
 //! | [`registration`] | identity and addresses, as registered with the controller |
 //! | [`shard`] | the threads that own partitions |
 //! | [`damage_tracker`], [`halted_replicas`], [`lost_replicas`] | damaged replicas, those that refuse their leader, and those that a new disk lacks |
-//! | [`directories`] | log directories with their journals |
+//! | [`directories`], [`directory_upkeep`] | log directories with their journals; their periodic work |
 //! | [`move_queue`], [`directory_mover`] | moves of replicas between log directories |
 //! | [`disk_reports`] | disk usage for self-healing |
 //! | [`replication`], [`replication_window`] | replication streams, and the limit of their bytes in flight |
@@ -41,6 +41,7 @@ pub mod controller_client;
 pub mod damage_tracker;
 pub mod directories;
 pub mod directory_mover;
+pub mod directory_upkeep;
 pub mod disk_reports;
 pub mod halted_replicas;
 pub mod links;

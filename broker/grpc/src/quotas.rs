@@ -7,8 +7,8 @@ use vltava_broker_core::requests::{Caller, admin};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::partition_growth;
 use vltava_broker_services::services::Services;
+use vltava_model::Refusal;
 use vltava_model::access::QuotaKey;
-use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::v1::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
     DeleteTopicsRequest, DeleteTopicsResponse,

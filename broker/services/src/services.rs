@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use vltava_broker_core::shard::Shards;
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_groups::groups::GroupCoordinators;
 use vltava_broker_groups::transactions::TransactionCoordinators;
 use vltava_broker_queues::queues::Queues;
 use vltava_broker_queues::schedules::Schedules;
 
-use crate::compaction;
 use crate::feature::BrokerFeature;
+use crate::{compaction, maintenance};
 
 vltava_model::send_and_sync! {
     #[derive(Clone)]
@@ -35,9 +36,10 @@ impl Services {
     }
 
     /// The tasks that run for as long as the broker does.
-    pub fn background_tasks(&self) -> Vec<BoxFuture<'static, ()>> {
+    pub fn background_tasks(&self, shards: &Shards) -> Vec<BoxFuture<'static, ()>> {
         let mut tasks = vltava_broker_groups::tasks(&self.groups, &self.transactions);
         tasks.extend(vltava_broker_queues::tasks(&self.groups, &self.queues, &self.schedules));
+        tasks.push(Box::pin(maintenance::run(self.groups.clone(), shards.clone())));
         tasks.push(Box::pin(compaction::run(self.schedules.clone())));
         tasks.extend(self.features.iter().flat_map(|feature| feature.tasks()));
         tasks

@@ -5,6 +5,7 @@
 
 pub mod damage;
 pub mod deleted_topics;
+pub mod directory_reports;
 pub mod duplicates;
 pub mod isr;
 pub mod locate;

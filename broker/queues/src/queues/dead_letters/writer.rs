@@ -6,7 +6,6 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use vltava_broker_core::configs;
 use vltava_broker_core::requests::Caller;
 use vltava_broker_core::requests::append::Scheduling;
 use vltava_broker_core::state::BrokerState;
