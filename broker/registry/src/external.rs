@@ -6,13 +6,10 @@ use tokio::time::Instant;
 use vltava_broker_core::peers::Route;
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_groups::groups::topic::OFFSETS;
-use vltava_model::{ErrorCode, Refusal};
+use vltava_model::Refusal;
 use vltava_proto::v1::ListGroupsRequest;
 
-use super::topic::read_only;
-
-/// The protocol type of Confluent's registry and of Karapace.
-const PROTOCOL_TYPE: &str = "sr";
+use super::decide::{self, read_only};
 
 /// Listing all groups costs more than a registration.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -59,12 +56,5 @@ async fn find_group(state: &BrokerState, timeout: Duration) -> Result<Option<Str
     }
     let call = async |route: Route| route.group_admin().list_groups(ListGroupsRequest { here: false }).await;
     let listing = state.peers.request(state.node_id, timeout, call).await?;
-    let active = listing.groups.into_iter().find(|group| {
-        group.protocol_type == PROTOCOL_TYPE && !matches!(group.state.as_str(), "Empty" | "Dead")
-    });
-    if let (None, Some(error)) = (&active, listing.error) {
-        let message = format!("can't tell whether another schema registry is running: {}", error.message);
-        return Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, message));
-    }
-    Ok(active.map(|group| group.group_id))
+    decide::external_group(listing)
 }

@@ -8,10 +8,9 @@ use vltava_model::Refusal;
 use vltava_model::configs::table::SCHEMA_REGISTRY_RESERVED_IDS;
 use vltava_model::schema_registry::TOPIC;
 use vltava_proto::v1::{AlterConfigsRequest, ConfigResource, ConfigTarget};
-use vltava_registry::{ID_SKIP, NUMBER_MAX, Registry};
+use vltava_registry::{ID_SKIP, Registry};
 
-/// One in this many registrations waits for the controller.
-const BLOCK: u32 = 1_000;
+use super::decide;
 
 pub fn current(state: &BrokerState) -> u32 {
     configs::cluster(&state.image(), &state.options).reserved_schema_ids
@@ -19,8 +18,7 @@ pub fn current(state: &BrokerState) -> u32 {
 
 /// Makes the reservation cover the next id of every context.
 pub async fn extend(state: &BrokerState, registry: &Registry) -> Result<(), Refusal> {
-    let needed = (registry.highest_id_of_any_context() / BLOCK + 1).saturating_mul(BLOCK).min(NUMBER_MAX);
-    raise(state, needed).await
+    raise(state, decide::reservation_above(registry.highest_id_of_any_context())).await
 }
 
 /// Precedes a failover. The source may have assigned ids although no copy of `_schemas` has arrived, and a registry that

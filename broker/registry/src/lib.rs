@@ -7,12 +7,14 @@
 //! | `reader` | keeps this broker's copy up to date |
 //! | `store` | what the REST API reads from and writes to; forwards writes to the leader |
 //! | `writer` | runs one change at a time on the leader |
+//! | `decide` | the writer's decisions, without I/O |
 //! | `topic` | creation, ownership and configs of the topic |
 //! | [`id_reservation`] | prevents the reuse of ids after the topic has lost records |
 //! | `external` | detects another registry that writes to the topic |
 //! | [`snapshots`] | export and import for backups |
 //! | [`status`] | metrics, and the warning for `cluster health` |
 
+mod decide;
 mod external;
 mod feature;
 pub mod id_reservation;

@@ -17,7 +17,7 @@ use vltava_node::outage::Outage;
 use vltava_proto::v1::{WriteSchemasRequest, WriteSchemasResponse};
 use vltava_registry::{Error, ErrorCode as RestCode, Registry, Store};
 
-use super::topic::{self, Takeover};
+use super::topic;
 use super::writer::{Change, Job, Outcome};
 
 /// How long a write waits for an election.
@@ -133,7 +133,8 @@ impl TopicStore {
         let must_rewrite = is_complete && state.schemas.registry().is_some_and(|it| it.has_shadowed_values());
         // A backup or a mirror of this cluster must carry the skipped ids even if nothing is registered here.
         if must_rewrite
-            || Takeover::pending(state, leader.topic).is_some_and(|takeover| takeover.is_incomplete_copy)
+            || topic::pending_takeover(state, leader.topic)
+                .is_some_and(|takeover| takeover.is_incomplete_copy)
         {
             return self.submit(Change::Takeover).await.map(drop);
         }

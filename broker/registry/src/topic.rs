@@ -12,6 +12,8 @@ use vltava_model::schema_registry::TOPIC;
 use vltava_model::{ErrorCode, Refusal, TopicId};
 use vltava_proto::v1::{AlterConfigsRequest, ConfigResource, ConfigTarget};
 
+use super::decide::{Takeover, TopicHistory, read_only};
+
 pub static SCHEMAS: InternalTopic = InternalTopic { name: TOPIC, spec };
 
 /// The active segment is never compacted, and every start reads it.
@@ -40,10 +42,6 @@ pub fn registry_config(state: &BrokerState) -> Result<RegistryConfig, ConfigErro
     RegistryConfig::resolve(&[&of_cluster, &of_file])
 }
 
-pub fn read_only(why: &str) -> Refusal {
-    Refusal::new(ErrorCode::PolicyViolation, format!("the schema registry is read-only {why}"))
-}
-
 pub fn check_writable(state: &BrokerState) -> Result<(), Refusal> {
     let image = state.image();
     state.check_metadata(&image)?;
@@ -69,40 +67,25 @@ pub async fn find_writer(state: &BrokerState) -> Result<SchemaLeader, Refusal> {
         .ok_or_else(|| Refusal::new(ErrorCode::LeaderNotAvailable, format!("{TOPIC} is being created")))
 }
 
-/// What must happen before this cluster's first write to a topic that is new, that others have written, or that has
-/// had an unclean election.
-pub struct Takeover {
-    /// The new value of `schema.registry.owner`. It names a failover, so that each one skips ids once.
-    owner: String,
-    /// The topic is a copy that may lack the last registrations, whose ids clients still hold.
-    pub is_incomplete_copy: bool,
+pub fn pending_takeover(state: &BrokerState, topic: TopicId) -> Option<Takeover> {
+    let image = state.image();
+    let config = state.topic_config(topic);
+    let partition = image.topic(topic).and_then(|topic| topic.partition(PARTITION));
+    Takeover::pending(&TopicHistory {
+        cluster: state.cluster_id(),
+        owner: &config.schema_registry_owner,
+        failover_version: image.mirrors().topic(topic).filter(|it| it.is_failover).map(|it| it.version),
+        unclean_epoch: partition
+            .filter(|it| it.leader_recovery == LeaderRecovery::Recovering)
+            .map(|it| it.leader_epoch),
+        is_restored: config.restore_source.is_some(),
+    })
 }
 
-impl Takeover {
-    pub fn pending(state: &BrokerState, topic: TopicId) -> Option<Self> {
-        let image = state.image();
-        let config = state.topic_config(topic);
-        let failover = image.mirrors().topic(topic).filter(|topic| topic.is_failover);
-        let mut owner = match failover {
-            Some(failover) => format!("{}:failover-{}", state.cluster_id(), failover.version),
-            None => state.cluster_id().to_string(),
-        };
-        // The metadata shows an unclean election until the ISR grows, and then the controller changes the owner.
-        if let Some(partition) = image.topic(topic).and_then(|topic| topic.partition(PARTITION))
-            && partition.leader_recovery == LeaderRecovery::Recovering
-        {
-            owner = format!("{owner}:unclean-{}", partition.leader_epoch.get());
-        }
-        let is_restored = config.restore_source.is_some() && config.schema_registry_owner.is_empty();
-        (config.schema_registry_owner != owner)
-            .then(|| Self { owner, is_incomplete_copy: failover.is_some() || is_restored })
-    }
-
-    pub async fn record(self, state: &BrokerState) -> Result<(), Refusal> {
-        let mut configs = configs();
-        configs.push((SCHEMA_REGISTRY_OWNER.name(), self.owner));
-        set_configs(state, configs).await
-    }
+pub async fn record_takeover(state: &BrokerState, takeover: Takeover) -> Result<(), Refusal> {
+    let mut configs = configs();
+    configs.push((SCHEMA_REGISTRY_OWNER.name(), takeover.owner));
+    set_configs(state, configs).await
 }
 
 pub async fn enable_compaction(state: &BrokerState) -> Result<(), Refusal> {

@@ -13,21 +13,17 @@ use vltava_broker_core::requests::target;
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_core::state::schema_cache::SchemaSnapshot;
 use vltava_broker_groups::coordinators::log::StateLog;
-use vltava_broker_groups::coordinators::topic::MESSAGE_MAX;
-use vltava_model::batch::{BatchBuilder, Compression};
 use vltava_model::schema_registry::TOPIC;
 use vltava_model::{ErrorCode, Offset, Refusal};
 use vltava_registry::{Error, Plan, Record, Registry};
 
+use super::decide::{self, ForeignTopic, Takeover, in_doubt};
 use super::external::ExternalRegistry;
-use super::topic::{self, Takeover};
+use super::topic;
 use super::{SchemaRegistry, id_reservation};
 
 /// The limit for replicating one batch, and for applying the log.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
-const BATCH_BYTES: usize = 1 << 20;
-/// A batch grows up to this size so that it does not end within the versions of one subject.
-const SUBJECT_BATCH_BYTES: usize = MESSAGE_MAX - 2 * BATCH_BYTES;
 
 pub enum Change {
     /// A call of the REST API.
@@ -72,7 +68,7 @@ impl<'a> Writer<'a> {
         let mut log = LeaderLog::open(state)
             .await
             .map_err(|refusal| Refusal { code: ErrorCode::NotLeaderOrFollower, ..refusal })?;
-        match Takeover::pending(state, log.leader.topic) {
+        match topic::pending_takeover(state, log.leader.topic) {
             Some(takeover) => self.take_over(&mut log, takeover).await?,
             None => self.external.check_absent(state).await?,
         }
@@ -101,18 +97,12 @@ impl<'a> Writer<'a> {
     async fn take_over(&mut self, log: &mut LeaderLog, takeover: Takeover) -> Result<(), Refusal> {
         let state = &self.registry.state;
         self.external.confirm_absent(state).await?;
-        let is_unowned = state.topic_config(log.leader.topic).schema_registry_owner.is_empty();
-        if is_unowned && log.snapshot.skipped_records > 0 && log.snapshot.registry.counts().versions == 0 {
-            // Compaction would destroy another application's records.
-            return Err(topic::read_only(&format!(
-                "because topic {TOPIC} holds other records than schemas: move them, and delete it"
-            )));
-        }
-        if is_unowned && log.snapshot.replay.has_doubtful_offsets() {
-            return Err(topic::read_only(&format!(
-                "because {TOPIC} was copied from Redpanda without its offsets, on which the ids depend: delete and purge \
-                 the topic, and use `vltava schemas import` or `vltava mirror`"
-            )));
+        if state.topic_config(log.leader.topic).schema_registry_owner.is_empty() {
+            decide::check_adoptable(&ForeignTopic {
+                has_other_records: log.snapshot.skipped_records > 0,
+                has_schemas: log.snapshot.registry.counts().versions > 0,
+                has_doubtful_offsets: log.snapshot.replay.has_doubtful_offsets(),
+            })?;
         }
         if takeover.is_incomplete_copy {
             // The skip comes first: after a crash it is repeated rather than omitted.
@@ -128,7 +118,7 @@ impl<'a> Writer<'a> {
                 "schema ids continue above {reserved}, because {TOPIC} may lack some that were assigned"
             );
         }
-        takeover.record(state).await
+        topic::record_takeover(state, takeover).await
     }
 }
 
@@ -174,19 +164,9 @@ impl LeaderLog {
         let mut remaining = records;
         while !remaining.is_empty() {
             let expected = end;
-            let mut batch = BatchBuilder::new(Compression::None);
-            while batch.encoded_len_estimate() < SUBJECT_BATCH_BYTES
-                && let Some((record, rest)) = remaining.split_first()
-            {
-                batch.append(state.clock.now_ms(), Some(&record.key), record.value.as_deref(), &[])?;
-                end = Offset::new(end.get() + 1);
-                remaining = rest;
-                if batch.encoded_len_estimate() >= BATCH_BYTES
-                    && !rest.first().is_some_and(|next| next.is_of_same_subject(record))
-                {
-                    break;
-                }
-            }
+            let before = remaining.len();
+            let batch = decide::next_batch(&mut remaining, state.clock.now_ms())?;
+            end = Offset::new(end.get() + (before - remaining.len()) as u64);
             if self.log.handle.shared().log_end() != expected {
                 return Err(concurrent_write());
             }
@@ -217,15 +197,6 @@ async fn apply_until(
         let message = format!("{TOPIC}-0 is still being loaded, or its last records are not replicated yet");
         Err(Refusal::new(ErrorCode::RequestTimedOut, message))
     })
-}
-
-/// Only the client may repeat a change that can be in the log.
-fn in_doubt(refusal: Refusal) -> Refusal {
-    if refusal.code == ErrorCode::MessageTooLarge {
-        // No retry helps until the topic's config is corrected.
-        return Refusal::new(refusal.code, format!("{TOPIC} refuses the change: {}", refusal.message));
-    }
-    Refusal::new(ErrorCode::RequestTimedOut, refusal.message)
 }
 
 fn concurrent_write() -> Refusal {

@@ -1,6 +1,6 @@
 //! Stops the writes to a primary's topics, so that its standby can be promoted without loss.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,29 +13,17 @@ use vltava_mirror::cutover::obstacles::describe;
 use vltava_mirror::cutover::stops::StopPurpose;
 use vltava_model::{ErrorCode, Refusal, TopicId};
 use vltava_proto::v1::{
-    MirrorChange, MirrorProblemKind, MirrorState, MirrorTask, MirrorTaskResponse, MirrorTopicChange,
-    MirrorTopicsRequest, MirrorTransition, MirroredTopicRecord,
+    MirrorChange, MirrorProblemKind, MirrorTask, MirrorTaskResponse, MirrorTopicChange, MirrorTopicsRequest,
 };
 
+use super::decide::demotion::{self, Demotion};
 use super::transitions::{self, audit, blocked_change, topic_change};
-use super::view::{MirrorView, blocked, id_bytes};
+use super::view::MirrorView;
 use super::{MirrorControl, brokers, source};
 
 /// How often and how long one request polls the open transactions.
 const DRAIN_INTERVAL: Duration = Duration::from_millis(50);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Makes a writable topic a stopped topic of the mirror. `copy` is its counterpart in the other cluster.
-pub(super) fn attachment(topic: &TopicImage, copy: &MirroredTopicRecord) -> MirrorTransition {
-    MirrorTransition {
-        topic_id: id_bytes(topic.id),
-        state: MirrorState::Stopped.into(),
-        reason: StopPurpose::Switch.reason().to_owned(),
-        attach: true,
-        source_topic_id: copy.topic_id.clone(),
-        ..MirrorTransition::default()
-    }
-}
 
 /// Responds with blockers until all topics are stopped and their ends are final. The caller repeats it until then.
 pub async fn demote(
@@ -52,28 +40,7 @@ pub async fn demote(
         Ok(lineages) => lineages.unwrap_or_default(),
         Err(refusal) => return Ok(blocked_change(refusal)),
     };
-    let mut topics = Vec::new();
-    let mut attachments = BTreeMap::new();
-    let mut claims = Vec::new();
-    for name in request.topics.iter().map(|topic| &topic.name) {
-        let topic = view.image.topic_named(name).ok_or_else(|| Refusal::unknown_topic(name))?;
-        let copy = lineages.get(name).filter(|it| it.record.source_topic_id == id_bytes(topic.id));
-        let copy =
-            copy.ok_or_else(|| blocked(format!("the other cluster does not mirror topic {name} from here")))?;
-        if !view.image.mirrors().is_read_only(topic.id) {
-            // If the reversal is undone, the schema registry must still know that it may lack ids.
-            let failover = view.image.mirrors().topic(topic.id).is_some_and(|record| record.is_failover);
-            attachments
-                .insert(name.clone(), MirrorTransition { failover, ..attachment(topic, &copy.record) });
-        } else if let Some(stopped) = view.topics.get(name.as_str()).filter(|topic| topic.record.is_demoted) {
-            claims.extend(StopPurpose::Switch.claim(&stopped.record.to_record()));
-        } else {
-            return Err(blocked(format!(
-                "topic {name} is itself mirrored, so this cluster is not its primary"
-            )));
-        }
-        topics.push(topic.clone());
-    }
+    let Demotion { topics, mut attachments, claims } = demotion::plan(&view, &request, &lineages)?;
     let mut change = MirrorChange::default();
     if request.dry_run {
         change.topics = topics.iter().map(|topic| topic_change(&topic.name, Vec::new())).collect();

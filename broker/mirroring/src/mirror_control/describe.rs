@@ -127,7 +127,7 @@ pub async fn describe(
 async fn omissions(control: &MirrorControl, view: &MirrorView) -> Vec<MirrorProblem> {
     let read = async {
         let source = control.mirrors.cluster(&view.mirror)?;
-        Ok(TopicSync::begin(control, view, &source).await?.omissions())
+        Ok(TopicSync::begin(control, view, &source).await?.planner.omissions())
     };
     let result = tokio::time::timeout(SOURCE_TIMEOUT, read).await.unwrap_or_else(|_| Err(blocked(SILENT)));
     result.unwrap_or_else(|refusal| {

@@ -82,3 +82,29 @@ pub(super) async fn forget_deleted(
     mirror::change(state, view.name(), Change::Put(settings.to_record())).await?;
     MirrorView::find(state, view.name()).map(Some)
 }
+
+#[cfg(test)]
+mod tests {
+    use vltava_model::MirrorState::{Following, Promoted, Stopped};
+
+    use super::*;
+    use crate::mirror_control::decide::testing::*;
+    use crate::mirror_control::view::names;
+
+    #[test]
+    fn only_copies_that_no_pattern_selects_are_released() {
+        let local = Local::mirroring(&["a"]).copy("a", Following).copy("b", Following).copy("c", Promoted);
+        let view = local.copy_with("d", Stopped, |it| it.is_demoted = true).view();
+        assert_eq!(names(&excluded_topics(&view).unwrap()), ["b"]);
+    }
+
+    #[test]
+    fn a_scheduled_topic_is_not_released_without_its_target() {
+        let check = |patterns: &[&str]| {
+            let local = Local::mirroring(patterns).copy("later", Following).copy("jobs", Following);
+            check_release(&local.config("later", DELIVER_TO.name(), "jobs").view())
+        };
+        assert_refused(check(&["jobs"]), "later");
+        check(&["other"]).unwrap();
+    }
+}

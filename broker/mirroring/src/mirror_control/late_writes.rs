@@ -30,10 +30,10 @@ pub(super) async fn find(
     let earlier = control.memories.of(&view.mirror.name).contents().topic_problems.clone();
     for topic in &promoted {
         let name = topic.name();
-        let found = if sync.follows_this_cluster(name) || ends.is_absent(name) {
+        let found = if sync.planner.follows_this_cluster(name) || ends.is_absent(name) {
             Ok(None)
         } else {
-            examine(topic, &sync.metadata, &ends)
+            examine(topic, &sync.planner.metadata, &ends)
         };
         let result = match found {
             Ok(Some(cause)) => {
@@ -87,4 +87,30 @@ fn examine(topic: &LocalTopic, metadata: &Metadata, ends: &SourceEnds) -> Result
     }
     let recorded: Vec<u64> = topic.record.ends.iter().map(|end| end.get()).collect();
     Ok(evidence::late_writes(&surplus(&ends.of(topic)?, &recorded)))
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_model::{Offset, TopicId};
+
+    use super::*;
+    use crate::mirror_control::decide::testing::*;
+
+    fn examine_source(id: TopicId, end: u64) -> Result<Option<String>, Refusal> {
+        let local = Local::mirroring(&[".*"])
+            .copy_with("orders", MirrorState::Promoted, |it| it.ends = vec![Offset::new(9)]);
+        let metadata = || {
+            let mut metadata = source(&[]);
+            metadata.topics.insert("orders".to_owned(), Ok(source_topic(id, 1)));
+            metadata
+        };
+        examine(&local.view().topics["orders"], &metadata(), &SourceEnds::known(metadata(), "orders", &[end]))
+    }
+
+    #[test]
+    fn records_beyond_the_cutover_or_in_a_new_topic_are_late() {
+        assert_eq!(examine_source(source_id("orders"), 9), Ok(None));
+        assert!(examine_source(source_id("orders"), 12).unwrap().unwrap().contains("9 to 11"));
+        assert!(examine_source(TopicId::new(77), 2).unwrap().unwrap().contains("created again"));
+    }
 }

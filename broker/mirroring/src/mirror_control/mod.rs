@@ -3,6 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | [`service`] | the gRPC services `MirrorAdmin` and `MirrorPeer` |
+//! | `decide` | the decisions of the modules below, without I/O |
 //! | [`settings`] | creates, alters, pauses, resumes and deletes mirrors |
 //! | [`describe`] | collects a mirror's status from all brokers |
 //! | [`promotion`] | `promote` and `failover` |
@@ -22,6 +23,7 @@
 //! | `memory` | what a broker keeps between rounds |
 
 mod brokers;
+mod decide;
 pub mod demotion;
 pub mod describe;
 mod exclusions;

@@ -3,27 +3,23 @@
 //! Both first stop the topics, which fences the fetchers. If the broker dies after that, the topics stay stopped, and
 //! the same request at any broker continues from there.
 
-use std::collections::BTreeMap;
-
 use vltava_broker_core::requests::{Caller, Operation};
 use vltava_broker_registry::id_reservation;
 use vltava_kafka_client::{Cluster, OffsetKind};
-use vltava_mirror::cutover::obstacles::{LOSS_REMEDY, describe, diverged_group, topic_losses};
-use vltava_mirror::cutover::stops::StopPurpose;
+use vltava_mirror::cutover::obstacles::diverged_group;
 use vltava_model::{ErrorCode, MirrorState, Refusal};
-use vltava_proto::v1::{
-    self, MirrorChange, MirrorProblem, MirrorProblemKind, MirrorTask, MirrorTopicsRequest, MirrorTransition,
-};
+use vltava_proto::v1::{self, MirrorChange, MirrorTask, MirrorTopicsRequest, MirrorTransition};
 
 use super::brokers::{self, Reports};
+use super::decide::promotion::{
+    QuietEnds, check_ends, check_following, check_losses, check_no_problem, check_stop_versions,
+    failover_opening, recorded_ends, unpromoted,
+};
 use super::source::{SourceEnds, check_coordinators, lineages};
 use super::topic_sync::TopicSync;
 use super::transitions::{self, audit, blocked_change, topic_change, transition};
 use super::view::{LocalTopic, MirrorView, blocked, images, names};
 use super::{MirrorControl, log_starts};
-
-/// The high watermarks that the caller has seen unchanged, by topic.
-type QuietEnds = BTreeMap<String, Vec<u64>>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Cutover {
@@ -44,13 +40,8 @@ pub async fn promote(
             "a promotion needs topics with their end offsets",
         ));
     }
-    let topics = unpromoted(control, &view, &request)?;
-    if let Some(topic) = topics.iter().find(|topic| !topic.is_synced() || topic.record.is_failover) {
-        return Err(blocked(format!(
-            "topic {} does not follow the source: see `vltava mirror status`",
-            topic.name()
-        )));
-    }
+    let topics = unpromoted(&view, &request, |topic| delivery_target(control, topic))?;
+    check_following(&topics)?;
     if topics.is_empty() {
         return recorded_ends(&view, &request);
     }
@@ -99,28 +90,8 @@ pub async fn promote(
     Ok(change)
 }
 
-/// A scheduled topic starts delivering when it is promoted, so its target must accept writes by then.
-fn unpromoted(
-    control: &MirrorControl,
-    view: &MirrorView,
-    request: &MirrorTopicsRequest,
-) -> Result<Vec<LocalTopic>, Refusal> {
-    let mut topics = view.requested(&request.topics)?;
-    topics.retain(|topic| topic.record.state.is_read_only());
-    for topic in &topics {
-        if let Some(delivery) = &control.state.topic_config(topic.image.id).delivery
-            && let Some(target) = view.topics.get(&*delivery.target)
-            && target.record.state.is_read_only()
-            && !topics.iter().any(|other| other.image.id == target.image.id)
-        {
-            return Err(blocked(format!(
-                "topic {} delivers to {}: include that too",
-                topic.name(),
-                target.name()
-            )));
-        }
-    }
-    Ok(topics)
+fn delivery_target(control: &MirrorControl, topic: &LocalTopic) -> Option<String> {
+    control.state.topic_config(topic.image.id).delivery.as_ref().map(|delivery| delivery.target.to_string())
 }
 
 /// Returns the mirror and the same topics as they are afterwards.
@@ -185,10 +156,10 @@ async fn finish_copy(
     check_source_stopped(source, request).await?;
     let mut sync = TopicSync::begin(control, view, source).await?;
     if !view.mirror.groups.is_empty() {
-        check_coordinators(&sync.metadata)?;
+        check_coordinators(&sync.planner.metadata)?;
     }
     sync.copy(&names(topics)).await?;
-    check_no_problem(&sync.problems)?;
+    check_no_problem(&sync.planner.problems)?;
     let images = images(topics);
     brokers::read_settled(state, view.name(), &images).await;
     let reports = brokers::run(state, view.name(), MirrorTask::FinalSync, &images).await;
@@ -204,39 +175,9 @@ async fn check_source_stopped(source: &Cluster, request: &MirrorTopicsRequest) -
     if request.topics.iter().all(|topic| topic.stop_version == 0) {
         return Ok(());
     }
-    let lineages = lineages(source).await?.unwrap_or_default();
-    for topic in request.topics.iter().filter(|topic| topic.stop_version != 0) {
-        let version = lineages.get(&topic.name).and_then(|it| StopPurpose::Switch.version(&it.record));
-        if version != Some(topic.stop_version) {
-            let message = format!("another command has aborted the reversal of topic {}", topic.name);
-            return Err(Refusal::new(ErrorCode::InvalidRequest, message));
-        }
-    }
-    Ok(())
+    check_stop_versions(request, &lineages(source).await?.unwrap_or_default())
 }
 
-fn check_losses(
-    request: &MirrorTopicsRequest,
-    topics: &[LocalTopic],
-    reports: &Reports,
-) -> Result<(), Refusal> {
-    let losses = topics.iter().flat_map(|topic| {
-        topic_losses(topic.name(), &topic.record.to_record(), reports.may_lack_tombstones(&topic.image))
-    });
-    match losses.chain(reports.problems.iter().filter_map(diverged_group)).next() {
-        Some(loss) if !request.accept_loss => Err(blocked(format!("{loss}; {LOSS_REMEDY}"))),
-        _ => Ok(()),
-    }
-}
-
-fn check_no_problem(problems: &[MirrorProblem]) -> Result<(), Refusal> {
-    match problems.iter().find(|problem| problem.kind() != MirrorProblemKind::Warning) {
-        Some(problem) => Err(blocked(describe(problem))),
-        None => Ok(()),
-    }
-}
-
-/// Only stable records are copied, so equal ends also mean that the source has no open transaction.
 async fn compare(
     source: &Cluster,
     topics: &[LocalTopic],
@@ -244,40 +185,7 @@ async fn compare(
     quiet: &QuietEnds,
 ) -> Result<(), Refusal> {
     let source_ends = SourceEnds::read(source, &names(topics), OffsetKind::HighWatermark).await?;
-    for topic in topics {
-        let name = topic.name();
-        let ends = source_ends.of(topic)?;
-        if quiet.get(name) != Some(&ends) {
-            return Err(blocked(format!(
-                "topic {name} is still written to at the source: stop its producers"
-            )));
-        }
-        // Equal ends prove nothing until the fetchers have confirmed that the source still has the same records.
-        let is_confirmed = topic.image.partitions().all(|(index, _)| {
-            reports
-                .partitions
-                .get(&topic.image.topic_partition(index))
-                .is_some_and(|it| it.source_end_offset.is_some())
-        });
-        if topic.record.state == MirrorState::Following && !is_confirmed {
-            return Err(blocked(format!("the leaders of topic {name} are reconnecting to the source")));
-        }
-        if reports.settled_ends(&topic.image)? != ends {
-            return Err(blocked(format!("topic {name} does not end at the same offsets as at the source")));
-        }
-    }
-    Ok(())
-}
-
-fn recorded_ends(view: &MirrorView, request: &MirrorTopicsRequest) -> Result<MirrorChange, Refusal> {
-    let mut change = MirrorChange::default();
-    for topic in view.requested(&request.topics)?.iter().filter(|it| it.record.state == MirrorState::Promoted)
-    {
-        change
-            .topics
-            .push(topic_change(topic.name(), topic.record.ends.iter().map(|end| end.get()).collect()));
-    }
-    Ok(change)
+    check_ends(&source_ends, topics, reports, quiet)
 }
 
 /// A topic with an offline partition stays stopped and is a blocker, but does not hold up the others.
@@ -288,7 +196,7 @@ pub async fn fail_over(
 ) -> Result<MirrorChange, Refusal> {
     let state = &control.state;
     let view = MirrorView::for_request(state, caller, Operation::Alter, &request.name).await?;
-    let mut topics = unpromoted(control, &view, &request)?;
+    let mut topics = unpromoted(&view, &request, |topic| delivery_target(control, topic))?;
     let mut change = recorded_ends(&view, &request)?;
     // A repeated failover reports its topics again, but not those that were promoted without loss.
     change
@@ -302,25 +210,14 @@ pub async fn fail_over(
     };
     let mut openings = Vec::new();
     for topic in &topics {
-        // A stopped primary lacks nothing, and becomes an ordinary topic again.
-        let is_demoted = topic.record.is_demoted;
-        let ends = match request.dry_run || is_demoted {
+        let ends = match request.dry_run || topic.record.is_demoted {
             true => reports.ends(&topic.image),
             false => reports.settled_ends(&topic.image),
         };
         match ends {
             Ok(ends) => {
                 change.topics.push(topic_change(topic.name(), ends.clone()));
-                let opening = transition(topic, v1::MirrorState::Promoted);
-                openings.push(match is_demoted {
-                    true => MirrorTransition {
-                        detach: true,
-                        ends: topic.record.to_record().ends,
-                        failover: topic.record.is_failover,
-                        ..opening
-                    },
-                    false => MirrorTransition { ends, failover: true, ..opening },
-                });
+                openings.push(failover_opening(topic, ends));
             }
             Err(refusal) => change.blockers.push(refusal.message),
         }

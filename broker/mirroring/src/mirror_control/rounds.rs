@@ -100,6 +100,6 @@ async fn copy_topics(control: &MirrorControl, view: &MirrorView) -> Result<Vec<M
     let mut sync = TopicSync::begin(control, view, &source).await?;
     sync.copy_all().await?;
     let late_writes = late_writes::find(control, view, &source, &sync).await?;
-    sync.problems.extend(late_writes);
-    Ok(sync.problems)
+    sync.planner.problems.extend(late_writes);
+    Ok(sync.planner.problems)
 }

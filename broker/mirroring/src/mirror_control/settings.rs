@@ -7,18 +7,18 @@ use vltava_broker_core::configs::check_store;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
 use vltava_broker_groups::groups::topic::OFFSETS;
 use vltava_metadata::Mirror;
-use vltava_mirror::resync::{FAILOVER_ADVICE, is_failed_over};
 use vltava_mirror::{Overrides, Selection};
 use vltava_model::configs::table::CLEANUP_POLICY;
 use vltava_model::{ClusterId, ErrorCode, MirrorState, Refusal};
 use vltava_proto::v1::change_mirror_request::Change;
 use vltava_proto::v1::{
     DeleteMirrorRequest, MirrorChange, MirrorProblemKind, MirrorRecord, MirrorTask, MirrorTopicsRequest,
-    MirrorTransition, PutMirrorRequest,
+    PutMirrorRequest,
 };
 
+use super::decide::pause::{self, StateChange};
 use super::topic_sync::TopicSync;
-use super::transitions::{self, audit, topic_change, transition};
+use super::transitions::{self, audit, topic_change};
 use super::view::{MirrorView, blocked, names};
 use super::{MirrorControl, brokers, exclusions};
 use crate::mirror;
@@ -150,23 +150,23 @@ async fn copy_topics(
     let mut sync = TopicSync::begin(control, view, &source).await?;
     sync.is_dry_run = is_dry_run;
     sync.copy_all().await?;
-    change.warnings.extend(sync.schema_warning());
+    change.warnings.extend(sync.planner.schema_warning());
     let mut names = sync.new_topics;
     names.extend(view.topics.keys().map(ToString::to_string));
     names.sort();
     names.dedup();
     let untiered = "remote.storage.enable does not apply to compacted and scheduled topics";
-    change.warnings.extend(topics_warning(untiered, &sync.untiered_topics));
+    change.warnings.extend(topics_warning(untiered, &sync.planner.untiered_topics));
     change.warnings.extend(topics_warning("these overrides match no topic yet", &overrides.unused(&names)));
     change.topics = names.iter().map(|name| topic_change(name, Vec::new())).collect();
-    for problem in sync.problems {
+    for problem in sync.planner.problems {
         let text = format!("topic {}: {}", problem.topic, problem.cause);
         match problem.kind() {
             MirrorProblemKind::Warning => change.warnings.push(text),
             _ => change.blockers.push(text),
         }
     }
-    Ok(sync.overridden_policies)
+    Ok(sync.planner.overridden_policies)
 }
 
 pub async fn delete(
@@ -227,36 +227,7 @@ async fn set_state(
         mirror::change(state, &request.name, Change::Put(record)).await?;
         view = MirrorView::find(state, &request.name)?;
     }
-    let mut change = MirrorChange::default();
-    if !is_pause && view.requested(&request.topics)?.iter().any(|it| is_failed_over(&it.record.to_record())) {
-        change.warnings.push(FAILOVER_ADVICE.to_owned());
-    }
-    let mut changes = Vec::new();
-    for topic in view.requested(&request.topics)? {
-        let name = topic.name();
-        let current = topic.record.state;
-        if topic.record.is_demoted {
-            change.blockers.push(format!(
-                "topic {name} was stopped as a primary: repeat `vltava mirror reverse` or `resync`, or undo the \
-                 reversal with `reverse --abort` on the standby"
-            ));
-        } else if current == MirrorState::Promoted || (is_pause && current == MirrorState::Failed) {
-            if !request.topics.is_empty() {
-                change.blockers.push(format!("topic {name} is {current}"));
-            }
-        } else {
-            changes.push(MirrorTransition { clear_missed: !is_pause, ..transition(&topic, target.into()) });
-            let clears_missed = !is_pause && !topic.record.missed.is_empty();
-            if clears_missed {
-                change.warnings.push(format!(
-                    "topic {name} lacks records that the source deleted before they were copied: resuming acknowledges this"
-                ));
-            }
-            if current != target || clears_missed {
-                change.topics.push(topic_change(name, Vec::new()));
-            }
-        }
-    }
+    let StateChange { mut change, changes } = pause::plan(&view, request, target)?;
     if !request.dry_run {
         transitions::apply(state, &request.name, changes).await?;
         // Nothing is copied once `pause` has returned.

@@ -54,6 +54,13 @@ impl SourceEnds {
         Ok(Self { metadata, offsets })
     }
 
+    #[cfg(test)]
+    pub fn known(metadata: Metadata, topic: &str, offsets: &[u64]) -> Self {
+        let offsets =
+            (0..).zip(offsets).map(|(index, at)| (source_partition(topic, index), Ok(Offset::new(*at))));
+        Self { metadata, offsets: offsets.collect() }
+    }
+
     pub fn is_absent(&self, topic: &str) -> bool {
         self.metadata
             .topic(topic)

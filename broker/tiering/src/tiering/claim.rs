@@ -1,7 +1,6 @@
 //! Records the configured store as the cluster's own without an operator. That happens once: when a cluster first has a
 //! store, or when the data of release 0.3.0 is upgraded. Every broker tries, and the controller accepts the first.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use prost::Message;
@@ -13,6 +12,7 @@ use vltava_proto::v1::Catalog;
 use vltava_remote_log::catalog::Catalogs;
 use vltava_remote_log::{identity, layout};
 
+use super::decide::StoreContents;
 use super::error::{IdentityMismatch, TieringError};
 use super::survey::{Survey, SurveyDepth, topic_folders};
 
@@ -53,7 +53,7 @@ pub async fn claim(
     survey.record(&Caller::node(), survey.store_with_id(id), changes).await
 }
 
-/// Topic ids are random, so one that both the store and the metadata know proves a common history.
+/// Reads as much of the store as [`StoreContents::are_of_earlier_cluster`] needs.
 pub async fn is_of_earlier_cluster(
     state: &BrokerState,
     remote: &RemoteStore,
@@ -61,12 +61,10 @@ pub async fn is_of_earlier_cluster(
 ) -> Result<bool, TieringError> {
     let store = &remote.store;
     let cluster = state.cluster_id();
-    let has_own = |topics: &BTreeSet<TopicId>| {
-        let image = state.image();
-        topics.iter().any(|id| image.stored_topic(*id).is_some())
-    };
     let mut topics = topic_folders(store, cluster).await?;
-    if has_own(&topics) {
+    let image = state.image();
+    // The usual case needs no further request.
+    if topics.iter().any(|id| image.stored_topic(*id).is_some()) {
         return Ok(false);
     }
     let catalogs = Catalogs::of_cluster(store.clone(), cluster);
@@ -78,15 +76,9 @@ pub async fn is_of_earlier_cluster(
         let ids = catalog.topics.iter().map(|topic| &topic.topic_id).chain(&catalog.omitted_topic_ids);
         topics.extend(ids.filter_map(|id| TopicId::from_slice(id)));
     }
-    for deleted in store
-        .list(&layout::deletion_marks(cluster))
-        .await?
-        .iter()
-        .filter_map(|mark| mark.name.parse::<TopicId>().ok())
-    {
-        topics.remove(&deleted);
-    }
-    // An identity without any other content is left by a claim that is under way or was interrupted.
-    let is_used = !topics.is_empty() || (has_identity && newest.is_some());
-    Ok(is_used && !has_own(&topics))
+    let marks = store.list(&layout::deletion_marks(cluster)).await?;
+    let deleted = marks.iter().filter_map(|mark| mark.name.parse().ok()).collect();
+    let contents = StoreContents { topics, deleted, has_identity, has_catalog: newest.is_some() };
+    let image = state.image();
+    Ok(contents.are_of_earlier_cluster(|id| image.stored_topic(id).is_some()))
 }

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vltava_broker_core::remote_store::{ExpectedStore, IdentityVerdict, RemoteStore};
+use vltava_broker_core::remote_store::{ExpectedStore, RemoteStore};
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::Image;
 use vltava_model::StoreId;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_remote_log::history::HistoryMismatch;
+use vltava_remote_log::identity;
 use vltava_remote_log::layout::LogFolder;
-use vltava_remote_log::{StoreError, identity};
 
-use super::claim;
 use super::error::{IdentityMismatch, TieringError};
 use super::replica::Backoff;
+use super::{claim, decide};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Limits the checks that failing partitions ask for.
@@ -85,31 +85,26 @@ async fn monitor(
 
 fn publish(remote: &RemoteStore, expected: ExpectedStore, error: Option<&TieringError>) {
     remote.identity.send_if_modified(|verdict| {
-        let previous = verdict.as_ref().filter(|it| it.expected == expected);
-        let is_outage = matches!(error, Some(TieringError::Store(StoreError::Failed { .. })));
-        if is_outage && previous.is_some_and(|it| it.error.is_none()) {
-            // An outage says nothing about the identity, and local retention has to free the disks meanwhile.
+        let Some(next) = decide::next_verdict(verdict.as_ref(), expected, error, Instant::now()) else {
             return false;
-        }
-        let since = previous.filter(|it| it.error.is_some() == error.is_some()).map(|it| it.since);
+        };
         match error {
             // Brokers race for the first claim, and their peers may still be starting.
             Some(TieringError::Replica(_) | TieringError::Controller(_)) => {}
-            Some(error) if since.is_none() => {
+            Some(error) if next.is_new => {
                 tracing::warn!(
                     %error,
                     "the remote store can't be used: uploads and deletions are stopped. Run `vltava store \
                      check`"
                 )
             }
-            None if since.is_none() => {
+            None if next.is_new => {
                 tracing::info!(store = remote.store.url(), "the remote store belongs to this cluster")
             }
             _ => {}
         }
-        let error = error.map(ToString::to_string);
-        *verdict = Some(IdentityVerdict { expected, error, since: since.unwrap_or_else(Instant::now) });
-        since.is_none()
+        *verdict = Some(next.verdict);
+        next.is_new
     });
 }
 
@@ -122,8 +117,7 @@ pub(super) async fn find_mismatch(
     let found = identity::read(&remote.store, state.cluster_id()).await?;
     Ok(match (expected, found) {
         _ if seeded(SeededBug::TrustsAnyStore) => None,
-        (ExpectedStore::Recorded(id), Some(found)) => (found != id).then_some(IdentityMismatch::Foreign),
-        (ExpectedStore::Recorded(_), None) => Some(IdentityMismatch::Missing),
+        (ExpectedStore::Recorded(id), found) => decide::identity_mismatch(id, found),
         (ExpectedStore::Unclaimed, _) => claim::is_of_earlier_cluster(state, remote, found.is_some())
             .await?
             .then_some(IdentityMismatch::EarlierCluster),

@@ -11,10 +11,10 @@ use tokio::time::Instant;
 use vltava_broker_core::tier_state::RemoteDeletion;
 use vltava_commitlog::log::SegmentSummary;
 use vltava_model::Offset;
-use vltava_model::configs::{CopyConfig, Tiering, TopicConfig};
-use vltava_remote_log::policy::{Retention, UploadPolicy};
+use vltava_model::configs::Tiering;
 use vltava_remote_log::{ManifestError, ManifestWriter, StoreError, UploadedSegment};
 
+use super::decide::{self, ClusterTime};
 use super::replica::{Backoff, TieredReplica, TieringError};
 use super::upload::{self, UploadResult};
 use super::{repair, takeover};
@@ -87,15 +87,6 @@ pub async fn clear(replica: TieredReplica) {
         tokio::time::sleep_until(backoff.next_attempt()).await;
     }
     replica.resume();
-}
-
-fn upload_policy(config: &TopicConfig, copy: CopyConfig) -> UploadPolicy {
-    UploadPolicy {
-        // A restore waits for its uploads, so they must not be held back.
-        lag_ms: if config.is_restoring { 0 } else { copy.lag_ms.unwrap_or(u64::MAX) },
-        lag_bytes: copy.lag_bytes.unwrap_or(u64::MAX),
-        active_ms: config.segment_ms.min(copy.local_retention_ms.unwrap_or(u64::MAX)),
-    }
 }
 
 impl TierLeader {
@@ -262,24 +253,17 @@ impl TierLeader {
         // A former leader must not act on configs that it no longer follows.
         self.replica.reader()?;
         let (config, now_ms) = (self.replica.config(), state.clock.certain_ms().ok());
-        let groups = &config.retention_until_consumed;
         let consumed = state
             .consumed
             .load()
             .get(&handle.partition())
-            .map(|it| it.deletable_below(groups, std::time::Instant::now()));
-        let retention = Retention {
-            now_ms: state.clock.now_ms(),
-            appended_before_ms: now_ms
-                .zip(config.retention_ms)
-                .map(|(now_ms, ms)| now_ms.saturating_sub_unsigned(ms)),
-            bytes: config.retention_bytes,
-            unread_from: if groups.is_empty() { Offset::MAX } else { consumed.unwrap_or_default() },
-            unread_bytes_max: config.retention_until_consumed_max_bytes,
-        };
-        let log_start = retention.log_start(writer.manifest(), unsaved.iter().map(|it| it.bytes).sum());
-        // The defaults stand in for the config of a topic that was just deleted, and may be restored.
-        if log_start > writer.manifest().log_start() && config.tiering.is_enabled() && config.cleanup.delete {
+            .map(|it| it.deletable_below(&config.retention_until_consumed, std::time::Instant::now()));
+        let time = ClusterTime { now_ms: state.clock.now_ms(), certain_ms: now_ms };
+        let unsaved_bytes = unsaved.iter().map(|it| it.bytes).sum();
+        if let Some(retention) = decide::retention(&config, time, consumed)
+            && let log_start = retention.log_start(writer.manifest(), unsaved_bytes)
+            && log_start > writer.manifest().log_start()
+        {
             writer = self.change(writer.delete_below(log_start)).await?;
             tracing::info!(partition = handle.shared().name(), %log_start, "retention deleted segments in the remote store");
             if log_start > retention.unread_from {
@@ -322,8 +306,12 @@ impl TierLeader {
         // A time in a manifest is never corrected.
         let Some(appended_ms) = first.last_append_ms else { return Ok(()) };
         let (shared, now_ms) = (self.replica.handle.shared(), self.replica.state.clock.now_ms());
-        let end =
-            upload_policy(&config, copy).next(unsaved, shared.last_stable(), self.since_ms(first), now_ms);
+        let end = decide::upload_policy(&config, copy).next(
+            unsaved,
+            shared.last_stable(),
+            self.since_ms(first),
+            now_ms,
+        );
         if let Some(end) = end.filter(|_| self.upload.is_none() && self.next_upload_at <= Instant::now()) {
             if let Some(outage) = self.check_current(writer).await? {
                 self.end_upload(Err(outage.into()));

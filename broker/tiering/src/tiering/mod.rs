@@ -2,6 +2,7 @@
 //!
 //! | module | contents |
 //! |---|---|
+//! | `decide` | the decisions on retention and on the store's identity, without I/O |
 //! | `tasks` | gives each replica of a tiered topic a task |
 //! | `replica` | what such a task works with |
 //! | `leader`, `upload` | keeps the manifest: uploads, retention, deletions |
@@ -19,6 +20,7 @@
 
 pub mod admin;
 mod claim;
+mod decide;
 pub mod error;
 mod follower;
 pub mod identity;

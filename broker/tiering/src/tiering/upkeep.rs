@@ -3,19 +3,20 @@
 //! That a topic is unknown is no reason to delete its objects: the metadata may be older than the store, or a new cluster
 //! may have been given the old one's id. So each broker that sees a topic go leaves a mark, and one deletes what is marked.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_broker_core::remote_store::RemoteStore;
 use vltava_broker_core::state::{BrokerState, Configs};
-use vltava_metadata::{BrokerState as RegistrationState, Image};
+use vltava_metadata::BrokerState as RegistrationState;
 use vltava_model::configs::Tiering;
-use vltava_model::{MetadataOffset, TopicId, TopicPartition};
+use vltava_model::{MetadataOffset, TopicId};
 use vltava_remote_log::layout::{self, LogFolder};
 use vltava_remote_log::{Manifest, StoreError};
 
+use super::decide::RemovedTopic;
 use super::identity;
 use super::replica::{Backoff, TieringError};
 
@@ -23,44 +24,19 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
 /// For so long a topic's folder is emptied again: an upload may have been under way.
 const MARK_KEPT_MS: i64 = 24 * 3_600_000;
 
-struct RemovedTopic {
-    id: TopicId,
-    /// The numbers of the manifests that were last recorded; empty if no store was recorded.
-    manifests: BTreeMap<TopicPartition, u64>,
-    /// How many later manifests this cluster may have written itself.
-    unseen_max: u64,
-}
-
-impl RemovedTopic {
-    fn new(id: TopicId, before: &Image) -> Self {
-        let partitions = before
-            .stored_topic(id)
-            .into_iter()
-            .flat_map(|topic| topic.partitions().map(|(index, _)| topic.topic_partition(index)));
-        // A leader writes one manifest before it records it. The last record of a topic that was in use until now may also
-        // have arrived together with its removal.
-        let unseen_max = if before.topic(id).is_some() { 2 } else { 1 };
-        Self {
-            id,
-            unseen_max,
-            manifests: partitions
-                .filter_map(|of| Some((of, before.tiers().progress(of)?.manifest.number)))
-                .collect(),
+async fn is_continued(
+    topic: &RemovedTopic,
+    state: &BrokerState,
+    remote: &RemoteStore,
+) -> Result<bool, StoreError> {
+    for partition in topic.partitions() {
+        let newest =
+            Manifest::newest_number(&remote.store, &LogFolder::of(state.cluster_id(), partition)).await?;
+        if topic.is_continued(partition, newest) {
+            return Ok(true);
         }
     }
-
-    /// Whether another copy of the cluster has continued the topic, so that its objects are not this cluster's to delete.
-    async fn is_continued(&self, state: &BrokerState, remote: &RemoteStore) -> Result<bool, StoreError> {
-        for (partition, recorded) in &self.manifests {
-            let newest =
-                Manifest::newest_number(&remote.store, &LogFolder::of(state.cluster_id(), *partition))
-                    .await?;
-            if newest > recorded.saturating_add(self.unseen_max) {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
+    Ok(false)
 }
 
 /// Runs for as long as the broker does.
@@ -162,7 +138,7 @@ async fn sweep(
     let (store, cluster) = (&remote.store, state.cluster_id());
     identity::check_writable(state, remote).await?;
     while let Some(topic) = unmarked.last() {
-        if topic.is_continued(state, remote).await? {
+        if is_continued(topic, state, remote).await? {
             let folder = store.address(&layout::topic(cluster, topic.id));
             tracing::warn!(
                 folder,

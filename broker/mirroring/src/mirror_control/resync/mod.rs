@@ -9,46 +9,32 @@ mod surplus_topic;
 mod truncation;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use vltava_broker_core::configs;
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
 use vltava_kafka_client::{Cluster, Configs, Error, OffsetKind};
 use vltava_metadata::{ConfigTarget, TopicImage};
-use vltava_mirror::resync::{
-    FAILOVER_ADVICE, Role, RoleError, TopicHistory, schema_advice, stored_surplus, surplus, surplus_origin,
-};
+use vltava_mirror::resync::stored_surplus;
 use vltava_mirror::retention::deletes_sooner;
 use vltava_mirror::source_losses::SourceLosses;
 use vltava_model::configs::table::DELETE_PROTECTION;
-use vltava_model::{MirrorState, Refusal, TopicId, schema_registry};
-use vltava_proto::v1::{
-    self, MirrorChange, MirrorTask, MirrorTopicChange, MirrorTopicsRequest, MirroredTopicRecord,
-};
+use vltava_model::{MirrorState, Refusal};
+use vltava_proto::v1::{self, MirrorChange, MirrorTask, MirrorTopicChange, MirrorTopicsRequest};
 
 pub use self::cut_steps::run_cut_step;
 use self::truncation::CutError;
 use super::brokers::{self, Reports};
-use super::demotion::attachment;
-use super::source::{self, Lineage, SourceEnds, source_error};
+use super::decide::demotion::attachment;
+use super::decide::resync::{Candidate, ResyncRules, block};
+use super::source::{self, SourceEnds, source_error};
 use super::topic_sync::TOPICS_PER_STEP;
-use super::transitions::{self, audit, topic_change, transition};
-use super::view::{MirrorView, TopicFilter, blocked, id_bytes, images, names};
+use super::transitions::{self, audit, transition};
+use super::view::{MirrorView, blocked, images, names};
 use super::{MirrorControl, log_starts};
 
 /// How long a step is retried: long enough for an election.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
-
-struct Candidate {
-    name: String,
-    /// `None` if the topic was deleted here.
-    local: Option<Arc<TopicImage>>,
-    /// The source's record of the cutover, if this cluster was the topic's primary.
-    cutover: Option<MirroredTopicRecord>,
-    /// The offsets that are copied into a surplus topic.
-    saved: Vec<v1::MissedOffsets>,
-}
 
 /// What happens to a former primary's topic that has a surplus.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -103,7 +89,7 @@ async fn run(
         resync.stop_primaries(&candidates).await?;
         // Only now are the ends final.
         resync.plan(&mut candidates).await?;
-        resync.check_confirmed();
+        ResyncRules { view: &resync.view, request: &request }.check_confirmed(&mut resync.change);
         Box::pin(resync.save_surpluses(&candidates)).await;
         resync.rewind_groups(&mut candidates, false).await?;
         Box::pin(resync.reset_lost_results())
@@ -138,78 +124,9 @@ impl Resync<'_> {
         })?;
         let lineages = source::lineages(&self.source).await?.unwrap_or_default();
         let incomplete = self.find_incomplete().await?;
-        let filter = TopicFilter::of(&self.view.mirror)?;
-        let mut names: BTreeSet<String> =
-            self.request.topics.iter().map(|topic| topic.name.clone()).collect();
-        if names.is_empty() && self.request.undo_failover {
-            let image = &self.view.image;
-            for record in image.mirrors().topics().filter(|record| record.is_failover) {
-                // The mirror may have been deleted and created again since.
-                let is_ours = |name: &str| {
-                    record.belongs_to(self.view.name()) || (record.mirror.is_none() && filter.matches(name))
-                };
-                names.extend(
-                    image.topic(record.id).map(|it| it.name.to_string()).filter(|name| is_ours(name)),
-                );
-            }
-        } else if names.is_empty() {
-            names.extend(self.view.topics.keys().map(ToString::to_string));
-            names.extend(lineages.keys().filter(|name| filter.matches(name)).cloned());
-        }
-        let mut candidates = Vec::new();
-        let mut has_failover = false;
-        for name in names {
-            let is_selected = filter.matches(&name)
-                || self.view.mirror.deleted_topics.contains(&name)
-                || self.view.topics.contains_key(name.as_str());
-            let source_id = metadata.topic(&name).ok().and_then(|topic| topic.id);
-            match (self.candidate(&name, &lineages, source_id, incomplete.contains(&name)), metadata.topic(&name)) {
-                _ if !is_selected => self.block(&name, "the mirror's patterns do not select it"),
-                // It is no blocker, because a repeated resync finds its topics following.
-                (Ok(None), _) if self.is_explicit() => self.change.warnings.push(format!(
-                    "topic {name} has not failed, so it is kept: to copy it again, delete it here and repeat this command"
-                )),
-                (Ok(None), _) => {}
-                (Ok(Some(candidate)), Ok(_)) => candidates.push(candidate),
-                // The local topic may be the last copy.
-                (Ok(Some(_)), Err(error)) => self.block(&name, &source_error(error).message),
-                (Err(RoleError::FailedOver), _) if !self.is_explicit() => has_failover = true,
-                (Err(error), _) if self.is_explicit() || self.request.undo_failover => {
-                    self.block(&name, &error.to_string());
-                }
-                (Err(_), _) => {}
-            }
-        }
-        self.change.warnings.extend(has_failover.then(|| FAILOVER_ADVICE.to_owned()));
-        for topic in self.view.image.stored_topics().filter(|it| !it.is_deleted() && !it.is_internal) {
-            let name = &*topic.name;
-            let is_only_here = filter.matches(name)
-                && !metadata.topics.contains_key(name)
-                && !self.view.image.mirrors().is_read_only(topic.id)
-                && surplus_origin(name).is_none();
-            if is_only_here
-                && !self.is_explicit()
-                && may(self.caller, Operation::Describe, &Resource::Topic(name))
-            {
-                self.change.warnings.push(format!(
-                    "topic {name} exists only here, and stays writable: copy its records to the source, or delete it"
-                ));
-                self.change.warnings.extend((name == schema_registry::TOPIC).then(|| schema_advice(name)));
-            }
-        }
-        for name in metadata.topics.keys().filter(|name| filter.matches(name)) {
-            let is_unrelated = self.view.image.topic_named(name).is_some()
-                && !self.view.topics.contains_key(name.as_str())
-                && lineages.get(name).is_none_or(|it| it.record.state() == v1::MirrorState::Promoted)
-                && candidates.iter().all(|candidate| candidate.name != *name);
-            if is_unrelated && !self.is_explicit() {
-                self.change.warnings.push(format!(
-                    "topic {name} is left as it is, because it is not a copy of the source's: name it with --topic to replace it"
-                ));
-                self.change.warnings.extend((name == schema_registry::TOPIC).then(|| schema_advice(name)));
-            }
-        }
-        Ok(candidates)
+        let may_describe = |name: &str| may(self.caller, Operation::Describe, &Resource::Topic(name));
+        let rules = ResyncRules { view: &self.view, request: self.request };
+        rules.candidates(&metadata, &lineages, &incomplete, may_describe, &mut self.change)
     }
 
     /// The requested copies that have not failed, but lack the source's oldest records or its tombstones.
@@ -274,63 +191,8 @@ impl Resync<'_> {
         Ok(())
     }
 
-    /// Keeps the topics whose deletion the caller has not seen with their present ends.
-    fn check_confirmed(&mut self) {
-        for plan in std::mem::take(&mut self.change.topics) {
-            let request = self.request.topics.iter().find(|topic| topic.name == plan.name);
-            let confirmed = request.map(|topic| topic.ends.as_slice()).unwrap_or_default();
-            // What a following topic has gained since then comes from the source.
-            let follows = self
-                .view
-                .topics
-                .get(plan.name.as_str())
-                .is_some_and(|it| it.record.state == MirrorState::Following);
-            if !plan.is_replaced
-                || plan.ends.is_empty()
-                || plan.ends == confirmed
-                || (follows && !confirmed.is_empty())
-            {
-                self.change.topics.push(plan);
-            } else {
-                self.block(&plan.name, "it has changed since the preview, so it is kept: repeat the command");
-            }
-        }
-    }
-
     fn block(&mut self, topic: &str, reason: &str) {
-        self.change.blockers.push(format!("topic {topic}: {reason}"));
-    }
-
-    /// `None` if the topic needs no resync.
-    fn candidate(
-        &self,
-        name: &str,
-        lineages: &BTreeMap<String, Lineage>,
-        source_id: Option<TopicId>,
-        is_incomplete: bool,
-    ) -> Result<Option<Candidate>, RoleError> {
-        let local = self.view.image.topic_named(name);
-        let candidate =
-            Candidate { name: name.to_owned(), local: local.cloned(), cutover: None, saved: Vec::new() };
-        let Some(local) = local else { return Ok(self.is_explicit().then_some(candidate)) };
-        let own = self.view.image.mirrors().topic(local.id).map(|record| record.to_record());
-        let source_id = source_id.map(id_bytes);
-        let history = TopicHistory {
-            mirror: self.view.name(),
-            own: own.as_ref(),
-            other: lineages
-                .get(name)
-                .map(|it| &it.record)
-                .filter(|it| it.source_topic_id == id_bytes(local.id)),
-            source_id: source_id.as_deref(),
-            partition_count: local.partition_count() as usize,
-        };
-        let has_failed = self.view.image.mirrors().state(local.id) == Some(MirrorState::Failed);
-        Ok(match history.role(self.request.undo_failover)? {
-            Role::Copy => (has_failed || is_incomplete).then_some(candidate),
-            Role::FormerPrimary(cutover) => Some(Candidate { cutover: Some(*cutover), ..candidate }),
-            Role::Unrelated => (self.is_explicit() || self.request.undo_failover).then_some(candidate),
-        })
+        block(&mut self.change, topic, reason);
     }
 
     /// Decides what happens to each topic, and drops those that are blocked.
@@ -368,40 +230,9 @@ impl Resync<'_> {
         source_starts: &SourceEnds,
         losses: &SourceLosses,
     ) -> Result<MirrorTopicChange, Refusal> {
-        let mut plan = MirrorTopicChange { is_replaced: true, ..topic_change(&candidate.name, Vec::new()) };
-        let Some(local) = &candidate.local else { return Ok(plan) };
-        plan.ends = reports.ends(local)?;
-        let source_id = source_starts.topic_id(&candidate.name);
-        if !self.is_explicit() && losses.has_topic(source_id) {
-            for (partition, start) in (0..).zip(reports.starts(local)?) {
-                losses.check(source_id, partition, start).map_err(blocked)?;
-            }
-        }
-        if let Some(cutover) = &candidate.cutover {
-            // In a reversal the starts differ only by the last moments of retention, which must not hold it up.
-            if self.request.allow_deletion {
-                plan.missing = log_starts::missing(local, reports, source_starts)?;
-                let starts = source_starts.of_name(&candidate.name)?;
-                let expired: Vec<_> = starts
-                    .iter()
-                    .zip(&cutover.ends)
-                    .zip(&plan.ends)
-                    .map(|((start, promoted_at), end)| *start.min(promoted_at).min(end))
-                    .collect();
-                plan.surplus = surplus(&expired, &reports.starts(local)?);
-            }
-            if plan.ends == cutover.ends && plan.missing.is_empty() {
-                return Ok(MirrorTopicChange {
-                    is_replaced: false,
-                    ends: reports.settled_ends(local)?,
-                    ..plan
-                });
-            }
-            plan.surplus.extend(surplus(&plan.ends, &cutover.ends));
-        }
-        if !self.request.allow_deletion {
-            return Err(blocked("it differs from the source: replace it with `vltava mirror resync`"));
-        }
+        let rules = ResyncRules { view: &self.view, request: self.request };
+        let mut plan = rules.compare(candidate, reports, source_starts, losses)?;
+        let Some(local) = candidate.local.as_ref().filter(|_| plan.is_replaced) else { return Ok(plan) };
         authorise(self.caller, Operation::Delete, &Resource::Topic(&candidate.name))?;
         if self.method == Method::Truncate {
             // Until the topic is stopped, a forgotten producer can keep it from settling.

@@ -9,7 +9,8 @@ use vltava_proto::v1::change_mirror_request::Change;
 
 use super::{Candidate, Resync};
 use crate::mirror;
-use crate::mirror_control::topic_sync::{TopicSync, local_settings};
+use crate::mirror_control::decide::topics::local_settings;
+use crate::mirror_control::topic_sync::TopicSync;
 use crate::mirror_control::view::MirrorView;
 
 impl Resync<'_> {
@@ -28,9 +29,11 @@ impl Resync<'_> {
         let source = self.source.clone();
         let mut sync = TopicSync::begin(control, &view, &source).await?;
         let replaced = candidates.iter().filter(|candidate| names.contains(&candidate.name));
-        sync.replaced = replaced.filter_map(|candidate| Some(candidate.local.as_ref()?.id)).collect();
+        sync.planner.replaced = replaced.filter_map(|candidate| Some(candidate.local.as_ref()?.id)).collect();
         sync.copy(&Vec::from_iter(names.iter().cloned())).await?;
-        for problem in sync.problems.iter().filter(|problem| problem.kind() != MirrorProblemKind::Warning) {
+        for problem in
+            sync.planner.problems.iter().filter(|problem| problem.kind() != MirrorProblemKind::Warning)
+        {
             names.remove(&problem.topic);
             self.change.topics.retain(|topic| topic.name != problem.topic);
             self.block(&problem.topic, &problem.cause);
