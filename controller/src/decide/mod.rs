@@ -59,6 +59,7 @@ pub mod finalize_upgrade;
 pub mod grow_replicas;
 pub mod heal;
 pub mod heartbeat;
+pub mod invariants;
 pub mod list_reassignments;
 pub mod move_directories;
 mod older_metadata;

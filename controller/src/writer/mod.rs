@@ -19,7 +19,7 @@ use vltava_raft_store::{Command, RaftVote, VoterId};
 
 use crate::active_term::ActiveTerm;
 use crate::decide::upgrade_data::{self, DataUpgrade};
-use crate::decide::{self, FirstUser, MAX_ENTRY_BYTES, View, entries};
+use crate::decide::{self, FirstUser, MAX_ENTRY_BYTES, View, entries, invariants};
 use crate::liveness::{Liveness, SessionTimeouts};
 use crate::options::FatalHook;
 use crate::queue::{CompletionCallback, Job, JobResult, QueueError};
@@ -316,11 +316,14 @@ async fn is_leader(raft: &Raft, me: VoterId, term: u64) -> bool {
 }
 
 impl Round {
-    /// Adds a decision. Records that contradict the state are a bug: the decision is dropped and logged.
+    /// Adds a decision. Records that contradict the state or break an invariant are a bug: the decision is dropped and logged.
     fn add(&mut self, decided: JobResult) {
         let JobResult { records, finish } = decided;
         let start = self.image.offset();
-        match self.image.replayed(start, &records) {
+        let after = self.image.replayed(start, &records).map_err(|error| error.to_string());
+        let after = after
+            .and_then(|after| invariants::violation(&self.image, &after, &records).map_or(Ok(after), Err));
+        match after {
             Ok(after) => {
                 self.image = after;
                 self.bytes += records.iter().map(Message::encoded_len).sum::<usize>();
@@ -329,8 +332,7 @@ impl Round {
             }
             Err(error) => {
                 tracing::error!(%error, "a controller change is inconsistent with the metadata and was dropped; this is a bug");
-                let why = format!("the decision contradicts the metadata: {error}");
-                finish(Err(QueueError::Refused(decide::Refusal::new(ErrorCode::UnknownServerError, why))));
+                finish(Err(QueueError::Refused(decide::Refusal::broken_invariant(error))));
             }
         }
     }

@@ -101,6 +101,17 @@ fn rewinds_offset(
     before.committed(group, key).is_some_and(is_rewind) && is_waited_for(group, key)
 }
 
+/// Why the changes of one request must be rolled back instead of appended.
+fn rejection(changes: &[Record], record_max: usize) -> Option<ErrorCode> {
+    if changes.iter().any(|record| record.size() > record_max) {
+        // The log would reject the record, and all others in the same append.
+        return Some(ErrorCode::InvalidRequest);
+    }
+    let refusal = Refusal::broken_invariant(changes.iter().find_map(Record::violation)?);
+    tracing::error!(%refusal, "a request to a group was rolled back");
+    Some(refusal.code)
+}
+
 /// Replays a record of the log.
 fn replay(groups: &mut Coordinator, batch: &Batch, record: batch::Record) -> Result<(), DecodeError> {
     if batch.header().is_control {
@@ -254,7 +265,11 @@ impl GroupHost {
         if members > before {
             all.fetch_add(members - before, Ordering::Relaxed);
         } else {
-            all.fetch_sub(before - members, Ordering::Relaxed);
+            let counted = all.fetch_sub(before - members, Ordering::Relaxed);
+            assert!(
+                counted >= before,
+                "the broker counts {counted} members, and this coordinator alone {before}"
+            );
         }
     }
 
@@ -303,19 +318,18 @@ impl GroupHost {
             let first_token = turn.waiting.next_token();
             let complete = job.run(&mut turn);
             let changes = &turn.output.records[records..];
-            if changes.iter().all(|record| record.size() <= record_max) {
+            let Some(code) = rejection(changes, record_max) else {
                 let is_rewind =
                     changes.iter().any(|change| rewinds_offset((&before, image), change, is_waited_for));
                 let after = is_rewind.then(|| self.started_at + turn.reported_at.since_start() + VALIDITY);
                 all_executed.extend(complete.map(|complete| ExecutedJob { complete, after }));
                 continue;
-            }
-            // The log would reject the record, and all others in the same append.
+            };
             *turn.groups = before;
             turn.output.records.truncate(records);
             turn.output.replies.truncate(replies);
-            complete.into_iter().for_each(|complete| complete(Err(ErrorCode::InvalidRequest)));
-            turn.waiting.refuse_from(first_token, ErrorCode::InvalidRequest);
+            complete.into_iter().for_each(|complete| complete(Err(code)));
+            turn.waiting.refuse_from(first_token, code);
         }
         let Turn { groups, mut context, output: out, .. } = turn;
         if jobs.is_empty() {

@@ -197,6 +197,9 @@ impl Host for TransactionHost {
         }
         let executed = job::run_all(jobs, &mut turn);
         turn.transactions.tick(&mut turn.context, turn.output);
+        for refusal in &output.violations {
+            tracing::error!(%refusal, "a change of a transaction was rolled back");
+        }
         self.announce_additions(&output);
         if lacks_ids {
             // Clients that needed one will retry.

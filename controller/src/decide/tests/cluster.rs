@@ -73,7 +73,9 @@ impl Cluster {
 
     /// Applies a decision and returns its response.
     pub(super) fn commit<T>(&mut self, decision: Decision<T>) -> T {
+        let before = self.image.clone();
         self.apply(&decision.records);
+        assert_eq!(crate::decide::invariants::violation(&before, &self.image, &decision.records), None);
         decision.response
     }
 

@@ -70,6 +70,17 @@ impl Refusal {
         Self { cause: Some(Cause::Quota), ..Self::new(ErrorCode::ThrottlingQuotaExceeded, message) }
     }
 
+    /// The error for a request whose decision breaks an invariant, and was discarded. The node keeps serving other requests.
+    ///
+    /// # Panics
+    /// With debug assertions, so that tests and the simulator stop at the cause.
+    #[track_caller]
+    pub fn broken_invariant(what: impl std::fmt::Display) -> Self {
+        let message = format!("an invariant is broken: {what}. Report a bug with the log");
+        debug_assert!(false, "{message}");
+        Self::new(ErrorCode::UnknownServerError, message)
+    }
+
     /// The error for an unknown topic. It begins like Kafka's message, which scripts search for.
     pub fn unknown_topic(name: &str) -> Self {
         let what = format!("This server does not host this topic-partition: topic {name} does not exist");

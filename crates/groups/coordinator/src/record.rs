@@ -1,5 +1,6 @@
 //! Stored records. Compaction keeps the last record of each key; one without a value deletes the key.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,6 +58,28 @@ impl Record {
             Self::Streams { group, fact } => (group, fact.size()),
         };
         OVERHEAD_BYTES + group.as_str().len() + size
+    }
+
+    /// The first invariant that it breaks. It is checked before the record is appended, and never when it is replayed.
+    pub fn violation(&self) -> Option<&'static str> {
+        match self {
+            Self::Group { value: Some(group), .. } => {
+                let members: BTreeSet<_> = group.members.iter().map(|it| &it.member).collect();
+                (members.len() != group.members.len()).then_some("a classic group has a member twice")
+            }
+            Self::Consumer { fact: ConsumerGroupFact::Current(_, Some(current)), .. }
+                if !current.revoking.is_empty() =>
+            {
+                let revoking: BTreeSet<_> = current.revoking.iter().map(|(partition, _)| partition).collect();
+                (current.assigned.iter().any(|(partition, _)| revoking.contains(partition)))
+                    .then_some("a member both owns and revokes a partition")
+            }
+            Self::Share { fact: ShareGroupFact::State(_, Some(state)), .. } => {
+                let progress = state.progress.as_ref()?;
+                progress.records.check().is_err().then_some("no leader could load a share partition's state")
+            }
+            _ => None,
+        }
     }
 }
 
@@ -265,4 +288,22 @@ pub struct MemberRecord {
     /// Its metadata for the chosen protocol.
     pub subscription: Bytes,
     pub assignment: Bytes,
+}
+
+#[cfg(test)]
+mod tests {
+    use vltava_model::{PartitionIndex, TopicId};
+
+    use super::*;
+
+    #[test]
+    fn a_partition_is_not_both_owned_and_revoked() {
+        let held = |index| vec![(TopicPartition::new(TopicId::new(1), PartitionIndex::new(index)), 1)];
+        let is_refused = |revoking| {
+            let current = CurrentAssignment { assigned: held(0), revoking, ..CurrentAssignment::default() };
+            let fact = ConsumerGroupFact::Current("m".into(), Some(current));
+            Record::Consumer { group: "g".into(), fact }.violation().is_some()
+        };
+        assert_eq!([Vec::new(), held(1), held(0)].map(is_refused), [false, false, true]);
+    }
 }

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use vltava_commitlog::durability::{EntryBody, JournalEntry, SyncPriority};
 use vltava_commitlog::log::{AppendError, AppendedBatch, LogError};
 use vltava_model::batch::Batch;
-use vltava_model::{ErrorCode, NodeId, Offset};
-use vltava_partition::{Effect, Event, ReplicaRole as MachineRole, RequestToken, SubscribeReply};
+use vltava_model::{ErrorCode, NodeId, Offset, Refusal};
+use vltava_partition::{AckOffsets, Effect, Event, ReplicaRole as MachineRole, RequestToken, SubscribeReply};
 
 use super::{
     DELETION_TIMEOUT, Deletion, FlushState, Host, Payload, PendingRequest, StepStatus, Subscriber, respond,
@@ -299,7 +299,7 @@ impl Host {
         vltava_storage::hang_detection::tracked(|| {
             while self.in_flight > 0 {
                 let Some(marks) = turn.wait_for(self.directory, self.partition) else { return };
-                self.in_flight -= marks;
+                self.in_flight = self.in_flight.checked_sub(marks).expect("only submitted groups complete");
             }
         });
     }
@@ -319,12 +319,13 @@ impl Host {
         &mut self,
         turn: &Turn<'_>,
         token: RequestToken,
-        result: Result<vltava_partition::AckOffsets, ErrorCode>,
+        result: Result<AckOffsets, ErrorCode>,
     ) {
         match self.pending_requests.remove(&token) {
             Some(PendingRequest::Produce { reply, appended_at, is_duplicate }) => {
                 let why =
                     if appended_at.is_some() { ProduceFailure::InDoubt } else { ProduceFailure::Refused };
+                let result = result.and_then(|acked| self.check_acknowledged(acked, appended_at));
                 respond(reply, result.map(|acked| produced(acked, is_duplicate)).map_err(why));
             }
             Some(PendingRequest::Delete(reply)) => match result {
@@ -336,6 +337,23 @@ impl Host {
             },
             Some(PendingRequest::Subscribe(_)) | None => {}
         }
+    }
+
+    /// The last check before a producer is told that the log has its batch.
+    fn check_acknowledged(
+        &self,
+        acked: AckOffsets,
+        appended_at: Option<Offset>,
+    ) -> Result<AckOffsets, ErrorCode> {
+        let (offset, end) = (acked.base_offset, self.log.log_end());
+        if appended_at == Some(offset) && offset < end {
+            return Ok(acked);
+        }
+        let refusal = Refusal::broken_invariant(format_args!(
+            "a batch at {appended_at:?} is acknowledged at {offset}, and the log ends at {end}"
+        ));
+        tracing::error!(partition = self.shared.name(), %refusal, "an acknowledgement was withheld");
+        Err(refusal.code)
     }
 
     fn respond_to_subscription(&mut self, token: RequestToken, outcome: SubscribeReply) {
@@ -444,6 +462,6 @@ impl Host {
     }
 }
 
-fn produced(acked: vltava_partition::AckOffsets, is_duplicate: bool) -> ProduceAck {
+fn produced(acked: AckOffsets, is_duplicate: bool) -> ProduceAck {
     ProduceAck { is_duplicate, base_offset: acked.base_offset, log_start: acked.log_start }
 }

@@ -621,7 +621,7 @@ impl Host {
 
     /// A journal group with entries of this partition is durable.
     pub fn durable(&mut self, turn: &mut Turn<'_>, mark: Durable) {
-        self.in_flight -= 1;
+        self.in_flight = self.in_flight.checked_sub(1).expect("only submitted groups complete");
         self.step(turn, Event::Durable(mark.up_to), Payload::default());
     }
 

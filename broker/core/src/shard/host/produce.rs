@@ -120,6 +120,10 @@ impl Host {
         let before = effects.len();
         self.machine.step(event, turn.now, effects);
         if let Some(Effect::Append { base_offset, leader_epoch, .. }) = effects.get(before) {
+            assert!(!is_duplicate, "a duplicate is not appended again");
+            let follows =
+                payload.batches.last().is_none_or(|last| last.header().end_offset() == *base_offset);
+            assert!(follows, "the batches of one append are contiguous");
             appended_at = Some(*base_offset);
             let batch = batch.with_position(*base_offset, *leader_epoch);
             self.shared.traffic().produced(batch.header().record_count, batch.bytes().len());

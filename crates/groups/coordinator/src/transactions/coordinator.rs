@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use imbl::{OrdMap, OrdSet};
-use vltava_model::{ErrorCode, Time};
+use vltava_model::{ErrorCode, Refusal, Time};
 
 use super::record::TransactionRecord;
 use super::request::{Context, Init, Outcome, Output, Producer, Reply, Request, Settings};
@@ -94,7 +94,8 @@ impl Transactions {
         }
     }
 
-    /// Runs a step on a transactional id, and emits a record if it changed.
+    /// Runs a step on a transactional id, and emits a record if it changed. A step that breaks an invariant is undone, and
+    /// the id waits for its next request.
     fn step(
         &mut self,
         context: &mut Context<'_>,
@@ -103,13 +104,29 @@ impl Transactions {
         action: impl FnOnce(&mut Transaction, &mut TransactionStep),
     ) {
         let Some(transaction) = self.ids.get_mut(id) else { return };
+        let before = transaction.clone();
+        let replies = output.replies.len();
         let transaction = Arc::make_mut(transaction);
         let settings = &*self.settings;
-        let mut step = TransactionStep { settings, context, output, is_changed: false };
+        let mut step = TransactionStep { settings, context, output, is_changed: false, violation: None };
         let was_idle_since_ms = transaction.idle_since_ms();
         action(transaction, &mut step);
         let is_changed = step.is_changed;
         let now = step.context.now;
+        let [old, new] = [before.stored.producer, transaction.stored.producer];
+        let lower_epoch =
+            (new.id == old.id && new.epoch < old.epoch).then(|| "a producer's epoch falls".to_owned());
+        if let Some(violation) = step.violation.or(lower_epoch) {
+            let refusal = Refusal::broken_invariant(violation);
+            output.replies[replies..].iter_mut().for_each(|(_, reply)| *reply = Err(refusal.code));
+            output.violations.push(refusal);
+            *transaction = Transaction::clone(&before);
+            // Its timer would repeat the step at once.
+            if let Some(due) = transaction.due.take() {
+                self.timers.remove(&(due, id.clone()));
+            }
+            return;
+        }
         self.steps += 1;
         output.markers.extend(transaction.marker(id, self.steps, now));
         if is_changed {

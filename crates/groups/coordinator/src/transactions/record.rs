@@ -105,6 +105,19 @@ impl TransactionState {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 
+    /// Whether `next` may follow. In particular, a decided outcome never changes, and no transaction ends undecided.
+    pub(super) fn may_precede(self, next: Self) -> bool {
+        match self {
+            Self::Ongoing => matches!(next, Self::Ongoing | Self::PrepareCommit | Self::PrepareAbort),
+            Self::PrepareCommit => next == Self::CompleteCommit,
+            Self::PrepareAbort => next == Self::CompleteAbort,
+            // An abort of a transaction without writes completes at once.
+            Self::Empty | Self::CompleteCommit | Self::CompleteAbort => {
+                matches!(next, Self::Empty | Self::Ongoing | Self::CompleteAbort)
+            }
+        }
+    }
+
     pub(super) fn is_ended(self) -> bool {
         matches!(self, Self::CompleteCommit | Self::CompleteAbort)
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use vltava_model::{ErrorCode, ProducerEpoch, ProducerId, Time};
+use vltava_model::{ErrorCode, ProducerEpoch, ProducerId, Refusal, Time};
 
 use super::record::TransactionRecord;
 use crate::ids::TransactionalId;
@@ -90,6 +90,8 @@ pub struct Output {
     pub replies: Vec<(Token, Reply)>,
     /// To be written once the records are on stable storage.
     pub markers: Vec<Marker>,
+    /// To be logged: the steps that were undone because they broke an invariant.
+    pub violations: Vec<Refusal>,
 }
 
 /// Ends a transaction on some of its partitions. It may be sent to a partition several times.

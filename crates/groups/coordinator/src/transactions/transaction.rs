@@ -359,6 +359,9 @@ impl Transaction {
     }
 
     fn transition(&mut self, step: &mut TransactionStep, state: TransactionState) {
+        if !self.stored.state.may_precede(state) {
+            step.violation = Some(format!("a transaction goes from {} to {state}", self.stored.state));
+        }
         self.stored.state = state;
         self.stored.updated_ms = step.context.wall_ms;
         step.is_changed = true;
@@ -372,4 +375,6 @@ pub(super) struct TransactionStep<'a, 'b> {
     pub output: &'a mut Output,
     /// Set when there is something to store.
     pub is_changed: bool,
+    /// An invariant that the step has broken.
+    pub violation: Option<String>,
 }

@@ -53,6 +53,18 @@ struct GroupPlan {
     payload: u64,
 }
 
+impl GroupPlan {
+    /// Every entry is either copied into the group or covered by a sync of its segments.
+    fn assert_matches(&self, entries: &[JournalEntry]) {
+        let mut payload = 0;
+        for entry in entries.iter().filter(|entry| !self.by_segment.contains(&entry.partition)) {
+            assert!(!matches!(entry.body, EntryBody::Sync { .. }), "a requested sync is skipped");
+            payload += entry.body.payload().len() as u64;
+        }
+        assert_eq!(payload, self.payload, "a group's batches differ from the space planned for them");
+    }
+}
+
 impl Committer {
     pub fn new(
         shared: Arc<JournalShared>,
@@ -161,6 +173,7 @@ impl Committer {
         synced: SegmentSync,
         began: Instant,
     ) -> Result<(), JournalError> {
+        plan.assert_matches(entries);
         let len = group_len(entries.len(), plan.payload);
         self.ensure_space(len)?;
         assert!(self.groups.end + len <= self.current.capacity(), "a group exceeds the prepared space");
