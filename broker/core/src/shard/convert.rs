@@ -44,7 +44,7 @@ pub(super) fn log_config(assign: &Assign) -> LogConfig {
         preallocate,
         cleanup,
         max_compaction_lag_ms,
-        // Read by retention: `host/maintenance.rs`.
+        // Read by retention: `replica/maintenance.rs`.
         retention_until_consumed: _,
         retention_until_consumed_max_bytes: _,
         // Read when a client's batch is checked: `requests/append.rs`.
@@ -59,7 +59,7 @@ pub(super) fn log_config(assign: &Assign) -> LogConfig {
         min_insync_replicas: _,
         min_insync_racks: _,
         unclean_leader_election: _,
-        // Read when relaxed logs are synced: `host/flush.rs`.
+        // Read when relaxed logs are synced: `replica/flush.rs`.
         flush_messages: _,
         flush_ms: _,
         // Read by `schema_registry/`.

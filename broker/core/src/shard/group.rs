@@ -31,8 +31,8 @@ pub enum Completion {
     Sync {
         directory: DirectoryId,
         partition: TopicPartition,
-        /// Identifies the host, which may have been replaced since.
-        host: RequestToken,
+        /// Identifies the replica, which may have been replaced since.
+        replica: RequestToken,
         point: SyncPoint,
         /// The log end when the sync began.
         up_to: LogPosition,
@@ -41,8 +41,8 @@ pub enum Completion {
     /// The leader epochs of a log were saved.
     Epochs {
         partition: TopicPartition,
-        /// Identifies the host, which may have been replaced since.
-        host: RequestToken,
+        /// Identifies the replica, which may have been replaced since.
+        replica: RequestToken,
         epochs: UnsavedEpochs,
         outcome: io::Result<()>,
         /// The sync of a relaxed log whose completion waits for this save.

@@ -26,7 +26,7 @@ use crate::wake_set::WakeSet;
 /// The delay before a group that a full journal refused is submitted again.
 pub(super) const RESUBMIT_DELAY: Duration = Duration::from_millis(1);
 
-/// The resources that a host may use during a turn.
+/// The resources that a replica may use during a turn.
 pub struct Turn<'a> {
     pub state: &'a Arc<BrokerState>,
     /// This shard, for responses that come back to it.
@@ -43,7 +43,7 @@ pub struct Turn<'a> {
     pub(super) resources: &'a mut TurnResources,
 }
 
-/// Work that runs once the host's current call has returned.
+/// Work that runs once the replica's current call has returned.
 pub(super) enum DeferredWork {
     Fail(TopicPartition, DirectoryId, String),
     Damaged(TopicPartition, Cause, String),
@@ -62,14 +62,14 @@ pub enum Shortage {
 /// The result of a request.
 pub(super) type Ack = (RequestToken, Result<AckOffsets, ErrorCode>);
 
-/// The buffers, queues and timers that a shard keeps between turns for its hosts.
+/// The buffers, queues and timers that a shard keeps between turns for its replicas.
 pub(super) struct TurnResources {
     pub origin: Instant,
     pub tokens: u64,
     pub effects: Vec<Effect>,
     pub acks: Vec<Ack>,
     pub deferred: Vec<DeferredWork>,
-    /// The hosts that have queued a change of their log.
+    /// The replicas that have queued a change of their log.
     pub changes: VecDeque<TopicPartition>,
     pub done: ShardSender<Completion>,
     pub completions: Arc<Receiver<Completion>>,
@@ -199,7 +199,7 @@ impl Turn<'_> {
         }
     }
 
-    /// Defers [`Host::suspend_appends`](super::host::Host::suspend_appends).
+    /// Defers [`Replica::suspend_appends`](super::replica::Replica::suspend_appends).
     pub fn suspend_appends_later(&mut self, partition: TopicPartition, shortage: Shortage) {
         self.resources.deferred.push(DeferredWork::SuspendAppends(partition, shortage));
     }
@@ -225,7 +225,7 @@ impl Turn<'_> {
     /// Starts the sync of a relaxed log; `false` if the journal is too busy.
     pub fn sync(
         &mut self,
-        (directory, partition, host): (DirectoryId, TopicPartition, RequestToken),
+        (directory, partition, replica): (DirectoryId, TopicPartition, RequestToken),
         point: SyncPoint,
         up_to: LogPosition,
         priority: SyncPriority,
@@ -236,7 +236,7 @@ impl Turn<'_> {
         let callback = move |result: Result<(), JournalError>| {
             let outcome = result.map_err(|error| error.to_string());
             // The shard may have exited.
-            let _ = done.send(Completion::Sync { directory, partition, host, point, up_to, outcome });
+            let _ = done.send(Completion::Sync { directory, partition, replica, point, up_to, outcome });
         };
         journal.sync_files(files, priority, Box::new(callback)).is_ok()
     }
@@ -245,7 +245,7 @@ impl Turn<'_> {
     /// is too busy.
     pub fn save_epochs(
         &mut self,
-        (directory, partition, host): (DirectoryId, TopicPartition, RequestToken),
+        (directory, partition, replica): (DirectoryId, TopicPartition, RequestToken),
         epochs: UnsavedEpochs,
         flushed: Option<(SyncPoint, LogPosition)>,
     ) -> bool {
@@ -254,7 +254,7 @@ impl Turn<'_> {
         let save = move || {
             let outcome = epochs.save();
             // The shard may have exited.
-            let _ = done.send(Completion::Epochs { partition, host, epochs, outcome, flushed });
+            let _ = done.send(Completion::Epochs { partition, replica, epochs, outcome, flushed });
         };
         journal.run_in_background(Box::new(save)).is_ok()
     }

@@ -1,7 +1,7 @@
 //! Runs the disk work of many logs at once, so that a shard never waits for the disk once per partition.
 //!
-//! The hosts queue their changes (`host/log_change.rs`). They run when the turn ends, or earlier if one of their
-//! hosts is needed.
+//! The replicas queue their changes (`replica/log_change.rs`). They run when the turn ends, or earlier if one of their
+//! replicas is needed.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use vltava_model::TopicPartition;
 
 use super::Worker;
 use crate::shard::group::Completion;
-use crate::shard::host::Host;
+use crate::shard::replica::Replica;
 
 /// How many logs share one wait. Their journal entries must fit into one submission.
 pub(super) const LOGS_PER_WAIT: usize = 64;
@@ -17,7 +17,7 @@ pub(super) const LOGS_PER_WAIT: usize = 64;
 /// The threads that all shards together use for disk work, unless each would get fewer than four.
 const DISK_THREADS: usize = 64;
 
-const HOST_REMAINS: &str = "a host is removed only after its pending change";
+const HOST_REMAINS: &str = "a replica is removed only after its pending change";
 
 impl Worker {
     /// Calls `act` for the items concurrently, and waits for all results.
@@ -33,11 +33,11 @@ impl Worker {
         })
     }
 
-    /// Returns when no host has a pending change. It may be called again from a continuation.
+    /// Returns when no replica has a pending change. It may be called again from a continuation.
     pub(super) fn finish_log_changes(&mut self) {
         loop {
             while let Some(partition) = self.changed.pop_front() {
-                self.enter_host(partition, Host::continue_after_change);
+                self.enter_replica(partition, Replica::continue_after_change);
             }
             let count = self.resources.changes.len().min(LOGS_PER_WAIT);
             if count == 0 {
@@ -54,9 +54,9 @@ impl Worker {
     pub(super) fn is_awaited_by_log_change(&self, completion: &Completion) -> bool {
         match completion {
             _ if self.resources.changes.is_empty() => false,
-            Completion::Group { outcome: Ok(marks), .. } => {
-                marks.iter().any(|mark| self.hosts.get(&mark.partition).is_some_and(Host::has_pending_change))
-            }
+            Completion::Group { outcome: Ok(marks), .. } => marks
+                .iter()
+                .any(|mark| self.replicas.get(&mark.partition).is_some_and(Replica::has_pending_change)),
             Completion::Group { outcome: Err(_), .. } => true,
             Completion::Sync { .. } | Completion::Epochs { .. } => false,
         }
@@ -64,32 +64,32 @@ impl Worker {
 
     /// Each wait submits the entries of all partitions, so only the first one takes time.
     fn journal_intents(&mut self, partitions: &[TopicPartition]) {
-        let (hosts, mut turn) = self.parts();
+        let (replicas, mut turn) = self.parts();
         let mut intents = Vec::new();
         for partition in partitions {
-            let host = hosts.get_mut(partition).expect(HOST_REMAINS);
-            if let Some(intent) = host.take_intent() {
+            let replica = replicas.get_mut(partition).expect(HOST_REMAINS);
+            if let Some(intent) = replica.take_intent() {
                 // A log is truncated only while none of its earlier entries is in flight.
-                host.settle(&mut turn);
+                replica.settle(&mut turn);
                 intents.push((*partition, intent));
             }
         }
         for (partition, intent) in &intents {
-            hosts.get_mut(partition).expect(HOST_REMAINS).journal(&mut turn, intent.clone());
+            replicas.get_mut(partition).expect(HOST_REMAINS).journal(&mut turn, intent.clone());
         }
         for (partition, _) in &intents {
-            hosts.get_mut(partition).expect(HOST_REMAINS).settle(&mut turn);
+            replicas.get_mut(partition).expect(HOST_REMAINS).settle(&mut turn);
         }
     }
 
     fn apply_changes(&mut self, partitions: Vec<TopicPartition>) {
-        let hosts =
-            partitions.iter().map(|partition| self.hosts.remove(partition).expect(HOST_REMAINS)).collect();
-        let hosts = self.on_disk_threads(hosts, |mut host: Host| {
-            host.apply_change();
-            host
+        let replicas =
+            partitions.iter().map(|partition| self.replicas.remove(partition).expect(HOST_REMAINS)).collect();
+        let replicas = self.on_disk_threads(replicas, |mut replica: Replica| {
+            replica.apply_change();
+            replica
         });
-        self.hosts.extend(partitions.iter().copied().zip(hosts));
+        self.replicas.extend(partitions.iter().copied().zip(replicas));
         self.changed.extend(partitions);
     }
 }

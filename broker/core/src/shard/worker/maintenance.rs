@@ -1,6 +1,6 @@
 //! Maintenance of all logs of a shard: recovery points, append times, retention, and closing.
 //!
-//! The work on a single log is in `host/maintenance.rs`.
+//! The work on a single log is in `replica/maintenance.rs`.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use vltava_model::{DirectoryId, Offset, TopicPartition};
 
 use super::Worker;
 use super::log_changes::LOGS_PER_WAIT;
-use crate::shard::host::Host;
+use crate::shard::replica::Replica;
 use crate::shard::shared::PartitionShared;
 
 /// The time budget at shutdown for closing logs whose records the journal has.
@@ -41,12 +41,12 @@ impl Worker {
         let points = std::mem::take(&mut self.points);
         let saved = self.state.directories.save_recovery_points(&points);
         for (_, partition, _) in points.iter().filter(|(_, of, _)| !saved.contains_key(of)) {
-            self.with_host(*partition, |host, _| host.log().recovery_point_unsaved());
+            self.with_replica(*partition, |replica, _| replica.log().recovery_point_unsaved());
         }
         for (partition, point) in saved {
-            self.with_host(partition, |host, turn| {
-                let directory = host.directory();
-                if let Err(error) = host.log().recovery_point_saved(point) {
+            self.with_replica(partition, |replica, turn| {
+                let directory = replica.directory();
+                if let Err(error) = replica.log().recovery_point_saved(point) {
                     turn.handle_error_later(partition, directory, &error);
                 }
             });
@@ -56,9 +56,9 @@ impl Worker {
     /// As [`Self::save_points`], but does not keep clients waiting for the disk, unless a log was truncated
     /// recently: that one has to know when its point is durable.
     fn save_points_later(&mut self) {
-        let hosts = &mut self.hosts;
+        let replicas = &mut self.replicas;
         let has_only_advanced = self.points.iter().all(|(_, partition, _)| {
-            hosts.get_mut(partition).is_some_and(|host| !host.log().has_recent_truncations())
+            replicas.get_mut(partition).is_some_and(|replica| !replica.log().has_recent_truncations())
         });
         if has_only_advanced {
             self.state.directories.save_recovery_points_later(&std::mem::take(&mut self.points));
@@ -75,19 +75,19 @@ impl Worker {
         // Restamp before retention can overestimate the age of a record.
         let restamp_ms = corrected_ms.filter(|_| corrected_ms != self.restamped_ms);
         self.restamped_ms = corrected_ms;
-        let all: VecDeque<_> = self.hosts.keys().copied().collect();
+        let all: VecDeque<_> = self.replicas.keys().copied().collect();
         for partition in all.iter().copied() {
             if let Some(now_ms) = confirmed_ms {
-                self.with_host(partition, |host, turn| host.confirm_clock(turn, now_ms));
+                self.with_replica(partition, |replica, turn| replica.confirm_clock(turn, now_ms));
             }
             if let Some(at_ms) = restamp_ms {
-                self.with_host(partition, |host, turn| host.restamp(turn, at_ms));
+                self.with_replica(partition, |replica, turn| replica.restamp(turn, at_ms));
             }
-            self.with_host(partition, |host, turn| {
-                host.measure_load(turn);
-                host.record_watermark(turn);
-                host.flush_unsynced(turn);
-                host.release_idle_memory();
+            self.with_replica(partition, |replica, turn| {
+                replica.measure_load(turn);
+                replica.record_watermark(turn);
+                replica.flush_unsynced(turn);
+                replica.release_idle_memory();
             });
         }
         self.count_producers();
@@ -112,21 +112,21 @@ impl Worker {
             let count = pass.remaining.len().min(LOGS_PER_STEP);
             let partitions: Vec<_> = pass.remaining.drain(..count).collect();
             for partition in &partitions {
-                self.with_host(*partition, Host::advance_recovery_point);
+                self.with_replica(*partition, Replica::advance_recovery_point);
             }
             if let Some(now_ms) = now_ms {
                 for partition in &partitions {
-                    self.with_host(*partition, |host, turn| host.roll_for_compaction(turn, now_ms));
+                    self.with_replica(*partition, |replica, turn| replica.roll_for_compaction(turn, now_ms));
                 }
             }
             for partition in partitions {
-                self.with_host(partition, |host, turn| {
+                self.with_replica(partition, |replica, turn| {
                     // On a full disk, retention runs at once.
-                    if pass.has_retention || !turn.state.directories.has_room(host.directory()) {
-                        host.retain(turn, now_ms);
+                    if pass.has_retention || !turn.state.directories.has_room(replica.directory()) {
+                        replica.retain(turn, now_ms);
                     }
-                    host.remove_deleted(turn);
-                    host.mark_log_state(turn);
+                    replica.remove_deleted(turn);
+                    replica.mark_log_state(turn);
                 });
             }
             self.finish_log_changes();
@@ -149,7 +149,7 @@ impl Worker {
 
     /// Updates this shard's part of the broker's count of producer ids.
     fn count_producers(&mut self) {
-        let count = self.hosts.values_mut().map(|host| host.log().producers().len() as u64).sum();
+        let count = self.replicas.values_mut().map(|replica| replica.log().producers().len() as u64).sum();
         self.state.metrics.producer_ids.replace_part(&mut self.counted_producers, count);
     }
 
@@ -158,10 +158,10 @@ impl Worker {
         if self.state.clock.certain_ms().is_err() {
             return;
         }
-        let last = |(of, host): (&TopicPartition, &mut Host)| {
-            Some((host.directory(), *of, host.log().last_append()?))
+        let last = |(of, replica): (&TopicPartition, &mut Replica)| {
+            Some((replica.directory(), *of, replica.log().last_append()?))
         };
-        let appends: Vec<_> = self.hosts.iter_mut().filter_map(last).collect();
+        let appends: Vec<_> = self.replicas.iter_mut().filter_map(last).collect();
         self.state.directories.save_last_appends(&appends);
     }
 
@@ -172,7 +172,8 @@ impl Worker {
         self.save_points();
         self.save_last_appends();
         let until = Instant::now() + CLOSE_BUDGET;
-        let mut all: Vec<_> = self.hosts.iter().map(|(of, host)| (is_journaled(host), *of)).collect();
+        let mut all: Vec<_> =
+            self.replicas.iter().map(|(of, replica)| (is_journaled(replica), *of)).collect();
         all.sort_unstable();
         let many = all.len();
         let mut left = 0;
@@ -184,18 +185,18 @@ impl Worker {
             }
             let mut closing = Vec::new();
             for (is_journaled, partition) in partitions.iter().copied() {
-                self.with_host(partition, |host, turn| host.settle(turn));
-                self.with_host(partition, Host::record_watermark);
-                let Some(host) = self.hosts.remove(&partition) else { continue };
+                self.with_replica(partition, |replica, turn| replica.settle(turn));
+                self.with_replica(partition, Replica::record_watermark);
+                let Some(replica) = self.replicas.remove(&partition) else { continue };
                 if is_journaled && Instant::now() >= until {
-                    self.state.directories.leave_to_journal(host.directory());
+                    self.state.directories.leave_to_journal(replica.directory());
                     left += 1;
                 } else {
-                    closing.push(host);
+                    closing.push(replica);
                 }
             }
-            let closed = self.on_disk_threads(closing, |host| {
-                (host.directory(), host.assigned().shared.clone(), host.into_log().close_clean())
+            let closed = self.on_disk_threads(closing, |replica| {
+                (replica.directory(), replica.assigned().shared.clone(), replica.into_log().close_clean())
             });
             for (directory, replica, result) in closed {
                 self.finish_close(directory, &replica, result);
@@ -248,6 +249,6 @@ impl Worker {
     }
 }
 
-fn is_journaled(host: &Host) -> bool {
-    host.assigned().config.is_synced()
+fn is_journaled(replica: &Replica) -> bool {
+    replica.assigned().config.is_synced()
 }

@@ -20,7 +20,7 @@ use vltava_threads::queue::{self, Disconnected, Receiver};
 use super::command::{Assign, Command, Produce, ProduceFailure, SubscribeOutcome};
 use super::group::{Completion, JournalGroups};
 use super::handle::ShardHandle;
-use super::host::{Host, Payload};
+use super::replica::{Payload, Replica};
 use super::standby::ShardSender;
 use super::turn::{DeferredWork, RESUBMIT_DELAY, Turn, TurnResources};
 use crate::directories::DeletedFiles;
@@ -44,8 +44,8 @@ pub struct Worker {
     notifier: Notifier,
     commands: Arc<Receiver<Command>>,
     resources: TurnResources,
-    hosts: HashMap<TopicPartition, Host>,
-    /// The hosts that have not continued yet after the change of their log.
+    replicas: HashMap<TopicPartition, Replica>,
+    /// The replicas that have not continued yet after the change of their log.
     changed: VecDeque<TopicPartition>,
     /// The replicas that [`Self::open_queued`] opens together.
     opening: Vec<open::OpenRequest>,
@@ -111,7 +111,7 @@ impl Worker {
             notifier,
             commands: Arc::new(commands),
             resources,
-            hosts: HashMap::new(),
+            replicas: HashMap::new(),
             changed: VecDeque::new(),
             opening: Vec::new(),
             paused: BTreeMap::new(),
@@ -234,8 +234,8 @@ impl Worker {
         self.resources.stash.pop_front().or_else(next)
     }
 
-    /// Splits the worker into its hosts and the resources that they use.
-    fn parts(&mut self) -> (&mut HashMap<TopicPartition, Host>, Turn<'_>) {
+    /// Splits the worker into its replicas and the resources that they use.
+    fn parts(&mut self) -> (&mut HashMap<TopicPartition, Replica>, Turn<'_>) {
         let turn = Turn {
             state: &self.state,
             shard: &self.shard,
@@ -246,36 +246,45 @@ impl Worker {
             points: &mut self.points,
             resources: &mut self.resources,
         };
-        (&mut self.hosts, turn)
+        (&mut self.replicas, turn)
     }
 
-    /// Runs `act` on a partition's host, after its pending log change. Returns `false` if there is no such host.
-    fn with_host(&mut self, partition: TopicPartition, act: impl FnOnce(&mut Host, &mut Turn<'_>)) -> bool {
+    /// Runs `act` on a partition's replica, after its pending log change. Returns `false` if there is no such replica.
+    fn with_replica(
+        &mut self,
+        partition: TopicPartition,
+        act: impl FnOnce(&mut Replica, &mut Turn<'_>),
+    ) -> bool {
         let has_changes = !self.resources.changes.is_empty() || !self.changed.is_empty();
-        if has_changes && self.hosts.get(&partition).is_some_and(Host::has_pending_change) {
+        if has_changes && self.replicas.get(&partition).is_some_and(Replica::has_pending_change) {
             self.finish_log_changes();
         }
-        self.enter_host(partition, act)
+        self.enter_replica(partition, act)
     }
 
-    /// Runs `act` on a partition's host, then the work that it deferred.
-    fn enter_host(&mut self, partition: TopicPartition, act: impl FnOnce(&mut Host, &mut Turn<'_>)) -> bool {
-        let (hosts, mut turn) = self.parts();
-        let Some(host) = hosts.get_mut(&partition) else { return false };
-        act(host, &mut turn);
+    /// Runs `act` on a partition's replica, then the work that it deferred.
+    fn enter_replica(
+        &mut self,
+        partition: TopicPartition,
+        act: impl FnOnce(&mut Replica, &mut Turn<'_>),
+    ) -> bool {
+        let (replicas, mut turn) = self.parts();
+        let Some(replica) = replicas.get_mut(&partition) else { return false };
+        act(replica, &mut turn);
         for deferred in std::mem::take(&mut self.resources.deferred) {
             self.run_deferred(deferred);
         }
         true
     }
 
-    /// Separate from [`Self::enter_host`], which is instantiated for each closure and would recurse endlessly
+    /// Separate from [`Self::enter_replica`], which is instantiated for each closure and would recurse endlessly
     /// at compile time.
     fn run_deferred(&mut self, deferred: DeferredWork) {
         match deferred {
             DeferredWork::Fail(of, directory, reason) => {
-                let host = self.hosts.get(&of);
-                let partition = host.map_or_else(|| of.to_string(), |host| host.assigned().shared.name());
+                let replica = self.replicas.get(&of);
+                let partition =
+                    replica.map_or_else(|| of.to_string(), |replica| replica.assigned().shared.name());
                 tracing::error!(
                     partition,
                     reason,
@@ -287,23 +296,27 @@ impl Worker {
             }
             DeferredWork::Damaged(of, cause, what) => self.take_offline(of, cause, &what),
             DeferredWork::SuspendAppends(of, shortage) => {
-                self.with_host(of, |host, turn| host.suspend_appends(turn, shortage));
+                self.with_replica(of, |replica, turn| replica.suspend_appends(turn, shortage));
             }
             DeferredWork::Rebuild(of) => {
-                self.with_host(of, Host::rebuild);
+                self.with_replica(of, Replica::rebuild);
             }
             DeferredWork::Settled(of) => {
-                self.with_host(of, Host::settled);
+                self.with_replica(of, Replica::settled);
             }
         }
     }
 
     fn fail_directory(&mut self, directory: DirectoryId) {
         vltava_model::mark_branch!(LogDirectoryFailed);
-        let of: Vec<_> =
-            self.hosts.iter().filter(|(_, host)| host.directory() == directory).map(|(of, _)| *of).collect();
+        let of: Vec<_> = self
+            .replicas
+            .iter()
+            .filter(|(_, replica)| replica.directory() == directory)
+            .map(|(of, _)| *of)
+            .collect();
         for partition in of {
-            self.with_host(partition, Host::stop);
+            self.with_replica(partition, Replica::stop);
         }
     }
 
@@ -315,10 +328,10 @@ impl Worker {
         match completion {
             Completion::Group { directory, outcome: Ok(marks) } => {
                 for mark in marks {
-                    self.with_host(mark.partition, |host, turn| {
+                    self.with_replica(mark.partition, |replica, turn| {
                         // A replica that has left a failed directory did not wait for its journal.
-                        if host.directory() == directory {
-                            host.durable(turn, mark);
+                        if replica.directory() == directory {
+                            replica.durable(turn, mark);
                         }
                     });
                 }
@@ -328,17 +341,17 @@ impl Worker {
                 self.state.directories.fail(directory, &reason);
                 self.fail_directory(directory);
             }
-            Completion::Sync { partition, host: id, point, up_to, outcome: Ok(()), .. } => {
-                self.with_host(partition, |host, turn| {
-                    if host.id() == id {
-                        host.flushed(turn, &point, up_to);
+            Completion::Sync { partition, replica: id, point, up_to, outcome: Ok(()), .. } => {
+                self.with_replica(partition, |replica, turn| {
+                    if replica.id() == id {
+                        replica.flushed(turn, &point, up_to);
                     }
                 });
             }
-            Completion::Epochs { partition, host: id, epochs, outcome, flushed } => {
-                self.with_host(partition, |host, turn| {
-                    if host.id() == id {
-                        host.epochs_saved(turn, epochs, outcome, flushed);
+            Completion::Epochs { partition, replica: id, epochs, outcome, flushed } => {
+                self.with_replica(partition, |replica, turn| {
+                    if replica.id() == id {
+                        replica.epochs_saved(turn, epochs, outcome, flushed);
                     }
                 });
             }
@@ -352,25 +365,25 @@ impl Worker {
             self.resources.flush_timers.first().filter(|(at, _)| *at <= now).copied()
         {
             self.resources.flush_timers.pop_first();
-            self.with_host(partition, Host::on_flush_timer);
+            self.with_replica(partition, Replica::on_flush_timer);
         }
     }
 
     /// Ticks the state machines that need it, and returns the delay until the next tick if nothing happens.
     fn tick(&mut self) -> Duration {
         let now = Time::new(self.resources.origin.elapsed());
-        let due = |(of, host): (&TopicPartition, &Host)| host.wants_tick(now).then_some(*of);
-        let due_partitions: Vec<_> = self.hosts.iter().filter_map(due).collect();
+        let due = |(of, replica): (&TopicPartition, &Replica)| replica.wants_tick(now).then_some(*of);
+        let due_partitions: Vec<_> = self.replicas.iter().filter_map(due).collect();
         let is_idle = due_partitions.is_empty() && self.offline.is_empty();
         for partition in due_partitions {
-            self.with_host(partition, Host::tick);
+            self.with_replica(partition, Replica::tick);
         }
         self.retry_recreate();
         self.finish_log_changes();
         if !is_idle {
             return TICK;
         }
-        let next = self.hosts.values().filter_map(Host::next_tick).min();
+        let next = self.replicas.values().filter_map(Replica::next_tick).min();
         next.map_or(TICK_IDLE, |at| at.since(now)).clamp(TICK, TICK_IDLE)
     }
 
@@ -388,8 +401,8 @@ impl Worker {
             }
             Command::Subscribe(request) => {
                 let partition = request.partition;
-                if self.hosts.contains_key(&partition) {
-                    self.with_host(partition, |host, turn| host.subscribe(turn, *request));
+                if self.replicas.contains_key(&partition) {
+                    self.with_replica(partition, |replica, turn| replica.subscribe(turn, *request));
                 } else {
                     let refusal = SubscribeOutcome::Refused(ErrorCode::UnknownTopicOrPartition);
                     let _ = request.reply.send(refusal);
@@ -414,25 +427,31 @@ impl Worker {
                 let _ = done.send(());
             }
             Command::Release { partition } => {
-                self.with_host(partition, |host, turn| host.step(turn, Event::Released, Payload::default()));
+                self.with_replica(partition, |replica, turn| {
+                    replica.step(turn, Event::Released, Payload::default())
+                });
             }
             Command::Isolated { partition } => {
-                self.with_host(partition, |host, turn| host.step(turn, Event::Isolated, Payload::default()));
+                self.with_replica(partition, |replica, turn| {
+                    replica.step(turn, Event::Isolated, Payload::default())
+                });
             }
             Command::DeleteRecords { partition, before, origin, reply } => {
-                if self.hosts.contains_key(&partition) {
-                    self.with_host(partition, |host, turn| host.delete_records(turn, before, origin, reply));
+                if self.replicas.contains_key(&partition) {
+                    self.with_replica(partition, |replica, turn| {
+                        replica.delete_records(turn, before, origin, reply)
+                    });
                 }
             }
             Command::Inspect { partition, callback } => {
                 // If the partition is gone, the callback is dropped, and with it the channel on which the
                 // caller waits.
-                self.with_host(partition, |host, _| callback(host.log()));
+                self.with_replica(partition, |replica, _| callback(replica.log()));
             }
             Command::Install { partition, reader, compacted, reply } => {
                 let mut is_installed = false;
-                self.with_host(partition, |host, turn| {
-                    is_installed = host.is_read_by(&reader) && host.install(turn, *compacted);
+                self.with_replica(partition, |replica, turn| {
+                    is_installed = replica.is_read_by(&reader) && replica.install(turn, *compacted);
                 });
                 // The receiver is gone when the broker stops.
                 let _ = reply.send(is_installed);
@@ -445,7 +464,7 @@ impl Worker {
                 }
             }
             Command::Damaged { partition, reader, cause, what } => {
-                if self.hosts.get(&partition).is_some_and(|host| host.is_read_by(&reader)) {
+                if self.replicas.get(&partition).is_some_and(|replica| replica.is_read_by(&reader)) {
                     self.take_offline(partition, cause, &what);
                 }
             }
@@ -458,45 +477,45 @@ impl Worker {
                 return LoopControl::Exit;
             }
             Command::FollowerProgress { partition, progress, log_start, reads } => {
-                self.with_host(partition, |host, turn| {
-                    host.follower_progress(turn, progress, log_start, reads)
+                self.with_replica(partition, |replica, turn| {
+                    replica.follower_progress(turn, progress, log_start, reads)
                 });
             }
             Command::FollowerSuspended { partition, suspension } => {
                 let event = Event::FollowerSuspended(suspension);
-                self.with_host(partition, |host, turn| host.step(turn, event, Payload::default()));
+                self.with_replica(partition, |replica, turn| replica.step(turn, event, Payload::default()));
             }
             Command::FollowerGone { partition, slot, wake } => {
-                self.with_host(partition, |host, turn| host.follower_gone(turn, slot, &wake));
+                self.with_replica(partition, |replica, turn| replica.follower_gone(turn, slot, &wake));
             }
             Command::LeaderData { partition, epoch, batches, source, high_watermark, log_start, permit } => {
-                self.with_host(partition, |host, turn| {
-                    host.leader_data(turn, epoch, batches, source, high_watermark, log_start)
+                self.with_replica(partition, |replica, turn| {
+                    replica.leader_data(turn, epoch, batches, source, high_watermark, log_start)
                 });
                 drop(permit);
             }
             Command::LeaderResponse { partition, epoch, response } => {
-                self.with_host(partition, |host, turn| {
-                    host.leader_response(turn, epoch, response);
-                    host.retain_if_restoring(turn);
+                self.with_replica(partition, |replica, turn| {
+                    replica.leader_response(turn, epoch, response);
+                    replica.retain_if_restoring(turn);
                 });
             }
             Command::ManifestRead { partition } => {
-                self.with_host(partition, |host, turn| {
-                    host.follow_leader_start(turn);
-                    host.retain_if_restoring(turn);
+                self.with_replica(partition, |replica, turn| {
+                    replica.follow_leader_start(turn);
+                    replica.retain_if_restoring(turn);
                 });
             }
             Command::RetainRestored { partition } => {
-                self.with_host(partition, |host, turn| host.retain_if_restoring(turn));
+                self.with_replica(partition, |replica, turn| replica.retain_if_restoring(turn));
             }
             Command::StreamLost { partition, epoch } => {
                 let event = Event::StreamLost { leader_epoch: epoch };
-                self.with_host(partition, |host, turn| host.step(turn, event, Payload::default()));
+                self.with_replica(partition, |replica, turn| replica.step(turn, event, Payload::default()));
             }
             Command::IsrResponse { partition, proposal, outcome } => {
                 let event = Event::IsrResponse { proposal, outcome };
-                self.with_host(partition, |host, turn| host.step(turn, event, Payload::default()));
+                self.with_replica(partition, |replica, turn| replica.step(turn, event, Payload::default()));
             }
         }
         LoopControl::Continue
@@ -505,7 +524,7 @@ impl Worker {
     fn append_produced(&mut self) {
         for (partition, mut requests) in std::mem::take(&mut self.produced) {
             while !requests.is_empty() {
-                if !self.with_host(partition, |host, turn| host.produce(turn, &mut requests)) {
+                if !self.with_replica(partition, |replica, turn| replica.produce(turn, &mut requests)) {
                     for request in requests.drain(..) {
                         let refused = ProduceFailure::Refused(ErrorCode::NotLeaderOrFollower);
                         self.state.record_refused_batch(partition, request.batch.header(), refused.code());
@@ -520,7 +539,7 @@ impl Worker {
     fn remove(&mut self, partitions: &[TopicPartition]) {
         partitions.iter().for_each(|partition| self.cancel_swap(*partition));
         for partition in partitions {
-            self.with_host(*partition, Host::leave);
+            self.with_replica(*partition, Replica::leave);
         }
         self.forget_replicas(partitions);
         // A replica that was never opened, for damage or lack of space, still has files.
@@ -530,15 +549,15 @@ impl Worker {
     /// Stops replicas, and drops their state in memory.
     fn forget_replicas(&mut self, partitions: &[TopicPartition]) {
         for partition in partitions {
-            self.with_host(*partition, |host, turn| {
-                host.stop(turn);
-                host.settle(turn);
+            self.with_replica(*partition, |replica, turn| {
+                replica.stop(turn);
+                replica.settle(turn);
             });
         }
         // No recovery point may be saved for a deleted partition.
         self.points.retain(|(_, of, _)| !partitions.contains(of));
         for partition in partitions {
-            drop(self.hosts.remove(partition));
+            drop(self.replicas.remove(partition));
             self.offline.remove(partition);
             self.awaiting_space.remove(partition);
             self.state.damages.forget(*partition);

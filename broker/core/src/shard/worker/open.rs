@@ -16,7 +16,7 @@ use crate::damage_tracker::{Cause, RepairAction};
 use crate::directories::{Journaling, OpenLogError, RecreateError};
 use crate::shard::command::Assign;
 use crate::shard::convert::log_config;
-use crate::shard::host::Host;
+use crate::shard::replica::Replica;
 use crate::shard::shared::{PartitionShared, ReplicaRole};
 use crate::state::BrokerState;
 
@@ -42,7 +42,7 @@ impl Worker {
         let mut new: BTreeMap<DirectoryId, Vec<TopicPartition>> = BTreeMap::new();
         for assign in assigns.iter().filter(|assign| !assign.image.is_damaged(me)) {
             if let Some(directory) = assign.directory
-                && !self.hosts.contains_key(&assign.partition)
+                && !self.replicas.contains_key(&assign.partition)
                 && !self.state.directories.has_failed(directory)
             {
                 new.entry(directory).or_default().push(assign.partition);
@@ -68,7 +68,7 @@ impl Worker {
 
     /// Applies committed metadata to a partition. [`Self::open_queued`] must follow.
     pub(super) fn assign(&mut self, assign: Assign) {
-        if !self.with_host(assign.partition, |host, turn| host.assign(turn, assign.clone())) {
+        if !self.with_replica(assign.partition, |replica, turn| replica.assign(turn, assign.clone())) {
             self.open_or_repair(assign);
         }
     }
@@ -232,10 +232,10 @@ impl Worker {
             tracing::info!(partition = assign.shared.name(), "the replica is intact: it is back in service");
             self.state.damages.restored(partition, assign.image.partition_epoch);
         }
-        let (hosts, mut turn) = self.parts();
-        let host = Host::new(&mut turn, log, directory, assign.clone());
-        hosts.insert(partition, host);
-        self.with_host(partition, |host, turn| host.assign(turn, assign));
+        let (replicas, mut turn) = self.parts();
+        let replica = Replica::new(&mut turn, log, directory, assign.clone());
+        replicas.insert(partition, replica);
+        self.with_replica(partition, |replica, turn| replica.assign(turn, assign));
     }
 
     /// The leader epoch above which the controller must have recorded that a replica cannot be opened. This
@@ -246,16 +246,16 @@ impl Worker {
 
     /// Takes a replica offline, and has it reported to the controller.
     pub(super) fn take_offline(&mut self, partition: TopicPartition, cause: Cause, what: &str) {
-        self.with_host(partition, |host, turn| {
-            host.stop(turn);
-            host.settle(turn);
+        self.with_replica(partition, |replica, turn| {
+            replica.stop(turn);
+            replica.settle(turn);
         });
-        let Some(mut host) = self.hosts.remove(&partition) else { return };
-        let directory = host.directory();
-        let above = host.newest_epoch();
-        let assign = host.assigned().clone();
-        self.save_log_end(directory, partition, host.log());
-        drop(host);
+        let Some(mut replica) = self.replicas.remove(&partition) else { return };
+        let directory = replica.directory();
+        let above = replica.newest_epoch();
+        let assign = replica.assigned().clone();
+        self.save_log_end(directory, partition, replica.log());
+        drop(replica);
         self.record_damage(&assign.shared, directory, Some(above), cause, what);
         self.keep_offline(assign);
     }

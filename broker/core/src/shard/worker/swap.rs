@@ -5,11 +5,11 @@ use vltava_model::{DirectoryId, LeaderEpoch, TopicPartition};
 
 use super::Worker;
 use crate::shard::command::{Assign, SwapOutcome};
-use crate::shard::host::Host;
+use crate::shard::replica::Replica;
 
-/// A replica with two identical logs. It is not among the shard's hosts, so nothing changes either of them.
+/// A replica with two identical logs. It is not among the shard's replicas, so nothing changes either of them.
 pub(super) struct PausedReplica {
-    host: Host,
+    replica: Replica,
     copy: Log,
     target: DirectoryId,
     epoch: LeaderEpoch,
@@ -23,20 +23,20 @@ impl Worker {
         target: DirectoryId,
         copy: Box<LogCopy>,
     ) -> Option<SwapOutcome> {
-        let host = self
-            .hosts
+        let replica = self
+            .replicas
             .get_mut(&partition)
-            .filter(|host| host.is_read_by(copy.source()) && !host.is_stopped())?;
+            .filter(|replica| replica.is_read_by(copy.source()) && !replica.is_stopped())?;
         if !copy.is_nearly_complete() {
             return Some(SwapOutcome::Behind(copy));
         }
-        let epoch = host.newest_epoch();
-        match self.state.directories.finish_copy(target, *copy, host.log(), self.state.clock.now_ms()) {
+        let epoch = replica.newest_epoch();
+        match self.state.directories.finish_copy(target, *copy, replica.log(), self.state.clock.now_ms()) {
             Ok(copy) => {
-                let (hosts, mut turn) = self.parts();
-                let mut host = hosts.remove(&partition)?;
-                host.pause(&mut turn);
-                self.paused.insert(partition, PausedReplica { host, copy, target, epoch });
+                let (replicas, mut turn) = self.parts();
+                let mut replica = replicas.remove(&partition)?;
+                replica.pause(&mut turn);
+                self.paused.insert(partition, PausedReplica { replica, copy, target, epoch });
                 Some(SwapOutcome::Paused(epoch))
             }
             Err(error) => {
@@ -54,11 +54,11 @@ impl Worker {
         let Some((_, paused)) = self.paused.extract_if(partition..=partition, is_decided).next() else {
             return;
         };
-        let PausedReplica { mut host, copy, target, .. } = paused;
+        let PausedReplica { mut replica, copy, target, .. } = paused;
         let unused = if assign.image.directory_of(self.state.node_id) == Some(target) {
-            let source = host.directory();
+            let source = replica.directory();
             self.points.retain(|(_, of, _)| *of != partition);
-            host.replace_log(copy, target);
+            replica.replace_log(copy, target);
             self.state.directories.adopt_copy(target, partition);
             assign.directory = Some(target);
             source
@@ -66,10 +66,10 @@ impl Worker {
             drop(copy);
             target
         };
-        let used = host.directory();
-        self.hosts.insert(partition, host);
+        let used = replica.directory();
+        self.replicas.insert(partition, replica);
         // This comes first, so that readers can tell the deletion from corruption.
-        self.with_host(partition, Host::resume);
+        self.with_replica(partition, Replica::resume);
         if self.state.directories.has_failed(used) {
             self.state.directories.quarantine_copy(unused, partition);
         } else {
@@ -88,7 +88,7 @@ impl Worker {
     pub(super) fn leave_swaps_undecided(&mut self) {
         for (partition, paused) in std::mem::take(&mut self.paused) {
             self.state.directories.leave_to_journal(paused.target);
-            self.hosts.insert(partition, paused.host);
+            self.replicas.insert(partition, paused.replica);
         }
     }
 
@@ -100,9 +100,9 @@ impl Worker {
     pub(super) fn abandon_failed_replica(&mut self, assign: &Assign) {
         let partition = assign.partition;
         let previous = self
-            .hosts
+            .replicas
             .get(&partition)
-            .map(Host::directory)
+            .map(Replica::directory)
             .or_else(|| self.offline.get(&partition)?.directory);
         if previous.is_some_and(|id| Some(id) != assign.directory && self.state.directories.has_failed(id)) {
             tracing::info!(

@@ -221,7 +221,7 @@ pub(super) mod tests {
     #[test]
     fn a_changed_level_applies_to_its_modules_until_it_is_deleted() {
         with_loggers("warn,vltava_broker_core=error,[request]=trace", |loggers| {
-            let is_logged = || enabled!(target: "vltava_broker_core::shard::host", Level::DEBUG);
+            let is_logged = || enabled!(target: "vltava_broker_core::shard::replica", Level::DEBUG);
             let initial = loggers.describe();
             assert_eq!(initial["vltava_broker_core"], LevelFilter::ERROR);
             assert_eq!([initial[ROOT_LOGGER], initial["vltava_broker_grpc"]], [LevelFilter::WARN; 2]);

@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn the_filter_of_the_manual_selects_all_crates_of_the_broker() {
         loggers::tests::with_loggers("info,vltava_broker=debug", |_| {
-            assert!(tracing::enabled!(target: "vltava_broker_core::shard::host", Level::DEBUG));
+            assert!(tracing::enabled!(target: "vltava_broker_core::shard::replica", Level::DEBUG));
             assert!(tracing::enabled!(target: "vltava_broker_kafka::fetch", Level::DEBUG));
             assert!(!tracing::enabled!(target: "vltava_controller::writer", Level::DEBUG));
         });

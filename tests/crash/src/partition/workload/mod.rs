@@ -2,7 +2,7 @@
 //! operation.
 //!
 //! Keeps a [`History`] of every partition. Drives logs and journal in the same order as
-//! `broker/core/src/shard/host/effects.rs`. Crashes are injected afterwards, from the recording.
+//! `broker/core/src/shard/replica/effects.rs`. Crashes are injected afterwards, from the recording.
 
 mod changes;
 

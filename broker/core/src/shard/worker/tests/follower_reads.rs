@@ -29,7 +29,7 @@ fn image(isr: &[NodeId], peer_state: BrokerStatus) -> Arc<Image> {
             incarnation: IncarnationId::new(1),
             endpoints: vec![Endpoint {
                 listener: client.listener.into(),
-                host: "broker.invalid".into(),
+                replica: "broker.invalid".into(),
                 port: 1,
             }],
             rack: Some(client.rack.into()),
@@ -336,7 +336,7 @@ fn only_a_follower_that_nobody_reads_gives_up_its_cached_pages() {
     let caching_after = |change: fn(&mut Follower)| {
         let mut replica = follower();
         change(&mut replica);
-        replica.worker.hosts.get_mut(&partition()).unwrap().log().caching()
+        replica.worker.replicas.get_mut(&partition()).unwrap().log().caching()
     };
     assert_eq!(caching_after(|_| ()), Caching::Tail);
     let changes: [fn(&mut Follower); 4] = [

@@ -135,8 +135,8 @@ fn a_gap_that_compaction_explains_is_accepted() {
     let emptied = batch().with_position(Offset::new(1), epoch).without_records();
     let copied = vec![numbered(Some(0)).with_position(Offset::ZERO, epoch), emptied];
     let entered = leader.runtime.enter();
-    leader.worker.with_host(partition(), |host, turn| {
-        host.leader_data(turn, epoch, copied, None, Offset::ZERO, Offset::ZERO);
+    leader.worker.with_replica(partition(), |replica, turn| {
+        replica.leader_data(turn, epoch, copied, None, Offset::ZERO, Offset::ZERO);
     });
     drop(entered);
     leader.assign_led_by(ME, vec![ME], 2);

@@ -23,8 +23,8 @@ impl WideFollower {
         let entered = wide.shard.runtime.enter();
         for replica in &wide.replicas {
             let batches = (0..5).map(|offset| batch().with_position(Offset::new(offset), epoch)).collect();
-            wide.shard.worker.with_host(replica.partition(), |host, turn| {
-                host.leader_data(turn, epoch, batches, None, start, start);
+            wide.shard.worker.with_replica(replica.partition(), |replica, turn| {
+                replica.leader_data(turn, epoch, batches, None, start, start);
             });
         }
         while wide.replicas.iter().any(|replica| replica.durable_end() < Offset::new(5)) {
@@ -103,7 +103,7 @@ fn an_empty_epoch_is_dropped_without_any_disk_access() {
     replica.wait_until_durable(5);
     replica.assign_led_by(ME, vec![LEADER, ME], 3);
     // The file of leader epochs now has the empty one.
-    replica.worker.hosts.get_mut(&partition()).unwrap().log().epochs_to_save().save().unwrap();
+    replica.worker.replicas.get_mut(&partition()).unwrap().log().epochs_to_save().save().unwrap();
     replica.assign(4);
     let error = std::io::ErrorKind::Other;
     for at in [FaultPoint::Write, FaultPoint::SyncData, FaultPoint::SyncDir] {

@@ -188,8 +188,8 @@ impl Follower {
         let start = Offset::ZERO;
         let current = LeaderEpoch::new(self.epoch);
         let _entered = self.runtime.enter();
-        self.worker.with_host(partition(), |host, turn| {
-            host.leader_data(turn, current, vec![batch], None, start, start);
+        self.worker.with_replica(partition(), |replica, turn| {
+            replica.leader_data(turn, current, vec![batch], None, start, start);
         });
     }
 
@@ -424,7 +424,7 @@ fn a_partition_whose_name_is_not_durable_is_not_served() {
     follower.storage.inject(Fault { at: FaultPoint::SyncDir, path: DIR.into(), after: 0, times: 1, error });
     follower.assign(1);
     assert_eq!(follower.worker.state.directories.failed().len(), 1);
-    assert!(follower.worker.hosts.is_empty());
+    assert!(follower.worker.replicas.is_empty());
     assert!(matches!(*follower.shared.role(), ReplicaRole::Offline));
 }
 
@@ -441,8 +441,8 @@ fn a_refused_batch_stops_only_its_replica() {
     bytes[12..16].copy_from_slice(&(-1_i32).to_be_bytes());
     let batches = vec![at(1), Batch::parse(bytes.into()).unwrap()];
     let _entered = follower.runtime.enter();
-    follower.worker.with_host(partition(), |host, turn| {
-        host.leader_data(turn, epoch, batches, None, Offset::ZERO, Offset::ZERO);
+    follower.worker.with_replica(partition(), |replica, turn| {
+        replica.leader_data(turn, epoch, batches, None, Offset::ZERO, Offset::ZERO);
     });
     assert!(matches!(*follower.shared.role(), ReplicaRole::Offline));
     assert!(follower.worker.state.failed_directories().is_empty());

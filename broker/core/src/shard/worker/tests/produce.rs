@@ -183,8 +183,8 @@ fn a_relaxed_log_counts_as_durable_only_what_was_synced() {
     let place = |offset| batch().with_position(Offset::new(offset), LeaderEpoch::new(1));
     let batches = (0..4).map(place).collect();
     let entered = follower.runtime.enter();
-    follower.worker.with_host(partition(), |host, turn| {
-        host.leader_data(turn, LeaderEpoch::new(1), batches, None, Offset::ZERO, Offset::ZERO);
+    follower.worker.with_replica(partition(), |replica, turn| {
+        replica.leader_data(turn, LeaderEpoch::new(1), batches, None, Offset::ZERO, Offset::ZERO);
     });
     drop(entered);
     follower.wait_until_durable(4);

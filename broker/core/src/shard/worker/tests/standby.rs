@@ -25,7 +25,7 @@ fn commands_and_timers_run_during_a_hung_commit() {
     let mut worker = alone.worker;
     let shard = worker.shard.clone();
     let broker = worker.state.clone();
-    let journal = broker.directories.journal(worker.hosts[&partition()].directory()).unwrap();
+    let journal = broker.directories.journal(worker.replicas[&partition()].directory()).unwrap();
     drop(wait_for(|| journal.claim()));
     worker.next_tick = Instant::now() + TIMEOUT;
     let produce = |timeout: Duration| {

@@ -4,11 +4,11 @@ use vltava_commitlog::log::Log;
 use vltava_model::DirectoryId;
 use vltava_partition::ReplicaRole;
 
-use super::{EpochSaveState, FlushState, Host};
+use super::{EpochSaveState, FlushState, Replica};
 use crate::shard::convert::{local_log, settings};
 use crate::shard::turn::Turn;
 
-impl Host {
+impl Replica {
     /// Stops the replica without changing its log. Clients get the errors of a leader change.
     pub fn pause(&mut self, turn: &mut Turn<'_>) {
         self.settle(turn);

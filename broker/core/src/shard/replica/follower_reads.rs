@@ -5,7 +5,7 @@ use std::time::Duration;
 use vltava_model::{NodeId, Offset};
 use vltava_partition::{ReplicaRole as MachineRole, Time};
 
-use super::Host;
+use super::Replica;
 use crate::shard::shared::{ReadReplica, ReadStatus, ReplicaRole};
 use crate::shard::turn::Turn;
 
@@ -27,7 +27,7 @@ impl FollowerReads {
     }
 }
 
-impl Host {
+impl Replica {
     /// Must follow the publication of the step's offsets.
     pub(super) fn publish_readability(&mut self, turn: &mut Turn<'_>) {
         let MachineRole::Following { leader, epoch } = self.machine.role() else { return };

@@ -4,7 +4,7 @@ use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{ErrorCode, LeaderEpoch};
 use vltava_partition::ReplicaRole;
 
-use super::Host;
+use super::Replica;
 use crate::shard::command::{AppendOrigin, MarkerSpec, Produce};
 
 /// Orders the marker requests for one producer.
@@ -14,7 +14,7 @@ pub(super) struct MarkerAttempt {
     number: u64,
 }
 
-impl Host {
+impl Replica {
     /// Accepts a marker only in the leader epoch that it names, so that the attempts seen need not be stored or
     /// replicated.
     pub(super) fn fence_marker(&mut self, request: &Produce) -> Result<(), ErrorCode> {

@@ -105,14 +105,14 @@ pub struct Payload {
     status: StepStatus,
 }
 
-pub struct Host {
+pub struct Replica {
     partition: TopicPartition,
     shared: Arc<PartitionShared>,
     machine: Partition,
     log: Log,
     reader: LogReader,
     directory: DirectoryId,
-    /// Distinguishes this host from earlier hosts of the same partition.
+    /// Distinguishes this replica from earlier replicas of the same partition.
     id: RequestToken,
     assign: Assign,
     pending_requests: BTreeMap<RequestToken, PendingRequest>,
@@ -143,7 +143,7 @@ pub struct Host {
     change: Option<Box<LogChange>>,
 }
 
-impl Host {
+impl Replica {
     /// `log` must have just been opened and made durable.
     pub fn new(turn: &mut Turn<'_>, log: Log, directory: DirectoryId, assign: Assign) -> Self {
         let local =
@@ -184,7 +184,7 @@ impl Host {
         self.directory
     }
 
-    /// Distinguishes this host from earlier hosts of the same partition.
+    /// Distinguishes this replica from earlier replicas of the same partition.
     pub fn id(&self) -> RequestToken {
         self.id
     }
@@ -566,9 +566,9 @@ impl Host {
                 turn,
                 None,
                 move |log| log.restore_producers(&producers),
-                |host, turn, result| {
+                |replica, turn, result| {
                     if let Err(error) = result {
-                        turn.handle_error_later(host.partition, host.directory, &error);
+                        turn.handle_error_later(replica.partition, replica.directory, &error);
                     }
                 },
             );

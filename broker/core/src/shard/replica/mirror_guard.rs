@@ -7,13 +7,13 @@ use vltava_commitlog::log::ProducerCheck;
 use vltava_model::batch::NO_TIMESTAMP;
 use vltava_model::{ErrorCode, MirrorState, ProducerId};
 
-use super::Host;
+use super::Replica;
 use crate::shard::command::{AppendOrigin, DeletionOrigin, Produce, ProduceAck, ProduceFailure};
 
 /// Either the response, or the check with which the append proceeds.
 type Verdict = ControlFlow<Result<ProduceAck, ProduceFailure>, ProducerCheck>;
 
-impl Host {
+impl Replica {
     pub(super) fn guard_append(&self, check: ProducerCheck, request: &Produce) -> Verdict {
         let config = &self.assign.config;
         let is_duplicate = matches!(check, ProducerCheck::Duplicate { .. });

@@ -11,7 +11,7 @@ use vltava_commitlog::log::{SyncPoint, UnsavedEpochs};
 use vltava_partition::{Event, LogPosition};
 use vltava_storage::is_full;
 
-use super::{Host, Payload};
+use super::{Payload, Replica};
 use crate::shard::MAINTENANCE_INTERVAL;
 use crate::shard::turn::Turn;
 
@@ -33,7 +33,7 @@ pub(super) enum EpochSaveState {
     InFlight,
 }
 
-impl Host {
+impl Replica {
     /// Starts saving the leader epochs; `flushed` is completed afterwards. Returns `false` if a save is
     /// already running or the journal is busy.
     pub fn save_epochs(&mut self, turn: &mut Turn<'_>, flushed: Option<(SyncPoint, LogPosition)>) -> bool {

@@ -1,18 +1,18 @@
 //! Changes of a log that wait for the disk: truncations, resets and new log starts.
 //!
-//! A host only queues such a change. Its shard runs all that a turn has queued at once (`worker/log_changes.rs`), and
-//! then continues each host where it stopped. Until then, nothing else may use the host.
+//! A replica only queues such a change. Its shard runs all that a turn has queued at once (`worker/log_changes.rs`), and
+//! then continues each replica where it stopped. Until then, nothing else may use the replica.
 
 use bytes::Bytes;
 use vltava_commitlog::durability::EntryBody;
 use vltava_commitlog::log::{Log, LogError};
 use vltava_model::Offset;
 
-use super::Host;
+use super::Replica;
 use crate::shard::turn::Turn;
 
-/// What a host does with the result of its change, back on the shard's thread.
-type Continuation = Box<dyn FnOnce(&mut Host, &mut Turn<'_>) + Send>;
+/// What a replica does with the result of its change, back on the shard's thread.
+type Continuation = Box<dyn FnOnce(&mut Replica, &mut Turn<'_>) + Send>;
 
 pub(super) enum LogChange {
     Queued {
@@ -24,7 +24,7 @@ pub(super) enum LogChange {
     Applied(Continuation),
 }
 
-impl Host {
+impl Replica {
     pub fn has_pending_change(&self) -> bool {
         self.change.is_some()
     }
@@ -47,7 +47,7 @@ impl Host {
 
     pub fn continue_after_change(&mut self, turn: &mut Turn<'_>) {
         let Some(LogChange::Applied(continuation)) = self.change.take().map(|change| *change) else {
-            unreachable!("the shard continues a host once after each change")
+            unreachable!("the shard continues a replica once after each change")
         };
         continuation(self, turn);
     }
@@ -63,7 +63,7 @@ impl Host {
         assert!(!self.has_pending_change(), "a log has one change at a time");
         let apply = move |log: &mut Log| -> Continuation {
             let result = change(log);
-            Box::new(move |host, turn| then(host, turn, result))
+            Box::new(move |replica, turn| then(replica, turn, result))
         };
         self.change = Some(Box::new(LogChange::Queued { intent, apply: Box::new(apply) }));
         turn.queue_change(self.partition);
@@ -79,11 +79,11 @@ impl Host {
         let epoch = self.epoch();
         let now_ms = turn.wall_ms;
         let truncate = move |log: &mut Log| log.truncate_to(to, epoch, now_ms);
-        self.change_log(turn, Some(EntryBody::Truncate { to }), truncate, |host, turn, end| {
-            turn.state.directories.forget_synced(host.partition);
-            turn.points.push((host.directory, host.partition, host.log.recovery_point()));
-            host.void_intent_on_full_disk(turn, end.as_ref().err());
-            then(host, turn, end);
+        self.change_log(turn, Some(EntryBody::Truncate { to }), truncate, |replica, turn, end| {
+            turn.state.directories.forget_synced(replica.partition);
+            turn.points.push((replica.directory, replica.partition, replica.log.recovery_point()));
+            replica.void_intent_on_full_disk(turn, end.as_ref().err());
+            then(replica, turn, end);
         });
     }
 
@@ -102,21 +102,21 @@ impl Host {
             log.delete_all_and_start_at(offset, epoch)?;
             log.restore_producers(&producers)
         };
-        self.change_log(turn, Some(EntryBody::Empty { to: offset }), reset, move |host, turn, result| {
-            turn.state.directories.forget_synced(host.partition);
+        self.change_log(turn, Some(EntryBody::Empty { to: offset }), reset, move |replica, turn, result| {
+            turn.state.directories.forget_synced(replica.partition);
             if result.is_err() {
-                host.void_intent_on_full_disk(turn, result.as_ref().err());
-                return then(host, turn, result);
+                replica.void_intent_on_full_disk(turn, result.as_ref().err());
+                return then(replica, turn, result);
             }
             // Later appends may be journaled in the same epoch: a replay must see that they follow the reset.
             let done = Some(EntryBody::StartOffset { to: offset });
-            host.change_log(
+            replica.change_log(
                 turn,
                 done,
                 |_| (),
-                |host, turn, ()| {
-                    turn.settled_later(host.partition);
-                    then(host, turn, Ok(()));
+                |replica, turn, ()| {
+                    turn.settled_later(replica.partition);
+                    then(replica, turn, Ok(()));
                 },
             );
         });
@@ -132,11 +132,11 @@ impl Host {
             turn,
             None,
             move |log| log.advance_log_start(to),
-            move |host, turn, result| {
+            move |replica, turn, result| {
                 if result.is_ok() {
-                    host.journal(turn, EntryBody::StartOffset { to });
+                    replica.journal(turn, EntryBody::StartOffset { to });
                 }
-                then(host, turn, result);
+                then(replica, turn, result);
             },
         );
     }

@@ -12,7 +12,7 @@ use vltava_model::{ErrorCode, NodeId, Offset, Refusal};
 use vltava_partition::{AckOffsets, Effect, Event, ReplicaRole as MachineRole, RequestToken, SubscribeReply};
 
 use super::{
-    DELETION_TIMEOUT, Deletion, FlushState, Host, Payload, PendingRequest, StepStatus, Subscriber, respond,
+    DELETION_TIMEOUT, Deletion, FlushState, Payload, PendingRequest, Replica, StepStatus, Subscriber, respond,
 };
 use crate::replication::follower::{FollowSpec, SuspendSpec};
 use crate::shard::command::{LeaderStart, ProduceAck, ProduceFailure, SubscribeOutcome};
@@ -28,7 +28,7 @@ struct PausedStep {
     payload: Payload,
 }
 
-impl Host {
+impl Replica {
     /// Runs the effects of one or more events.
     pub(super) fn run_effects(&mut self, turn: &mut Turn<'_>, effects: Vec<Effect>, mut payload: Payload) {
         assert!(!self.has_pending_change(), "a step begins only after the previous one has ended");
@@ -253,32 +253,34 @@ impl Host {
     fn truncate(&mut self, turn: &mut Turn<'_>, to: Offset, mut step: PausedStep) {
         vltava_model::mark_branch!(FollowerTruncation);
         tracing::info!(partition = self.shared.name(), from = %self.log.log_end(), %to, "truncating the log to the offset at which it diverges from the leader's");
-        self.truncate_log(turn, to, move |host, turn, end| {
+        self.truncate_log(turn, to, move |replica, turn, end| {
             match end {
-                Ok(end) if end == to => turn.settled_later(host.partition),
+                Ok(end) if end == to => turn.settled_later(replica.partition),
                 // The offset was inside a batch, so more was removed than requested: rebuild the state machine
                 // from the log.
                 Ok(_) => {
                     step.payload.status = StepStatus::Failed;
-                    turn.rebuild_later(host.partition);
+                    turn.rebuild_later(replica.partition);
                 }
                 Err(_) => {}
             }
-            host.resume_step(turn, step, end.map(drop));
+            replica.resume_step(turn, step, end.map(drop));
         });
     }
 
     fn start_at(&mut self, turn: &mut Turn<'_>, offset: Offset, mut step: PausedStep) {
         let producers = std::mem::take(&mut step.payload.producers);
-        self.reset_log(turn, offset, producers, |host, turn, result| host.resume_step(turn, step, result));
+        self.reset_log(turn, offset, producers, |replica, turn, result| {
+            replica.resume_step(turn, step, result)
+        });
     }
 
     fn advance_start(&mut self, turn: &mut Turn<'_>, to: Offset, step: PausedStep) {
-        self.advance_log_start(turn, to, |host, turn, result| {
+        self.advance_log_start(turn, to, |replica, turn, result| {
             let has_moved = result.is_ok();
-            host.resume_step(turn, step, result);
+            replica.resume_step(turn, step, result);
             if has_moved {
-                host.retain_if_restoring(turn);
+                replica.retain_if_restoring(turn);
             }
         });
     }

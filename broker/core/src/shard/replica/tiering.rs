@@ -7,11 +7,11 @@ use vltava_model::tier::TierAdoption;
 use vltava_model::{LeaderEpoch, Offset};
 use vltava_partition::Event;
 
-use super::{Host, Payload};
+use super::{Payload, Replica};
 use crate::shard::command::Assign;
 use crate::shard::turn::Turn;
 
-impl Host {
+impl Replica {
     /// `None` if the store has no say in what is deleted.
     pub(super) fn saved_below(&self) -> Option<Offset> {
         self.shared.tier().deletable_below(self.assign.config.tiering, self.epoch())
@@ -46,9 +46,9 @@ impl Host {
              discarded to avoid reusing offsets. This is expected after `vltava store adopt`, `vltava store \
              recover` or an unclean election"
         );
-        self.reset_log(turn, tier.manifest.end, Default::default(), |host, turn, result| match result {
-            Ok(()) => host.rebuild(turn),
-            Err(error) => turn.handle_error_later(host.partition, host.directory, &error),
+        self.reset_log(turn, tier.manifest.end, Default::default(), |replica, turn, result| match result {
+            Ok(()) => replica.rebuild(turn),
+            Err(error) => turn.handle_error_later(replica.partition, replica.directory, &error),
         });
     }
 
@@ -66,14 +66,14 @@ impl Host {
         if to <= self.log.log_start() {
             return;
         }
-        self.advance_log_start(turn, to, move |host, turn, result| match result {
+        self.advance_log_start(turn, to, move |replica, turn, result| match result {
             Ok(()) => {
-                host.step(turn, Event::LogStartMoved { log_start: to }, Payload::default());
-                host.retain_if_restoring(turn);
+                replica.step(turn, Event::LogStartMoved { log_start: to }, Payload::default());
+                replica.retain_if_restoring(turn);
             }
             // The leader repeats its log start to a follower without space.
             Err(LogError::DiskFull) => {}
-            Err(error) => turn.handle_error_later(host.partition, host.directory, &error),
+            Err(error) => turn.handle_error_later(replica.partition, replica.directory, &error),
         });
     }
 }

@@ -11,12 +11,12 @@ use vltava_model::batch::{Batch, BatchHeader};
 use vltava_model::{ErrorCode, Offset};
 use vltava_partition::{AwaitCommitted, Effect, Event};
 
-use super::{Host, Payload, PendingRequest, respond};
+use super::{Payload, PendingRequest, Replica, respond};
 use crate::batch_admission::{RETRY_CODE, Verdict};
 use crate::shard::command::{AppendOrigin, Produce, ProduceFailure};
 use crate::shard::turn::{Shortage, Turn};
 
-impl Host {
+impl Replica {
     /// Takes requests from the front: as many as can be appended together, and at least one.
     pub fn produce(&mut self, turn: &mut Turn<'_>, requests: &mut VecDeque<Produce>) {
         if self.shared.is_isolated() {

@@ -12,10 +12,10 @@ use vltava_model::Offset;
 use vltava_model::seeded::{SeededBug, seeded};
 use vltava_partition::Event;
 
-use super::{Host, Payload};
+use super::{Payload, Replica};
 use crate::shard::turn::Turn;
 
-impl Host {
+impl Replica {
     /// Frees the tail cache of a log without appends since the last call, and lets a quiet follower keep fewer pages.
     pub fn release_idle_memory(&mut self) {
         self.log.begin_caching_period();
@@ -56,9 +56,9 @@ impl Host {
     /// Catches up on a mark that was not written together with the log's state file.
     pub fn mark_log_state(&mut self, turn: &mut Turn<'_>) {
         if self.log.lacks_state_mark() && !self.has_pending_change() && !self.is_stopped() {
-            self.change_log(turn, None, Log::mark_state, |host, turn, result| {
+            self.change_log(turn, None, Log::mark_state, |replica, turn, result| {
                 if let Err(error) = result {
-                    turn.handle_error_later(host.partition, host.directory, &error);
+                    turn.handle_error_later(replica.partition, replica.directory, &error);
                 }
             });
         }
@@ -81,9 +81,9 @@ impl Host {
         let lag = Duration::from_millis(config.max_compaction_lag_ms);
         let is_due = config.cleanup.compact && self.log.is_active_older_than(lag, now_ms);
         if is_due && !self.is_stopped() && !seeded(SeededBug::NeverRollsIdleLog) {
-            self.change_log(turn, None, Log::seal_active, |host, turn, result| {
+            self.change_log(turn, None, Log::seal_active, |replica, turn, result| {
                 if let Err(error) = result {
-                    turn.handle_error_later(host.partition, host.directory, &error);
+                    turn.handle_error_later(replica.partition, replica.directory, &error);
                 }
             });
         }
@@ -108,9 +108,9 @@ impl Host {
             self.save_epochs(turn, None);
         }
         let Some(end) = synced else { return };
-        let report = |host: &mut Self, turn: &mut Turn<'_>, result| match result {
-            Ok(()) => turn.points.push((host.directory, host.partition, host.log.recovery_point())),
-            Err(error) => turn.handle_error_later(host.partition, host.directory, &error),
+        let report = |replica: &mut Self, turn: &mut Turn<'_>, result| match result {
+            Ok(()) => turn.points.push((replica.directory, replica.partition, replica.log.recovery_point())),
+            Err(error) => turn.handle_error_later(replica.partition, replica.directory, &error),
         };
         if self.log.has_recent_truncations() {
             // Forgetting them may replace the state file.
@@ -132,9 +132,9 @@ impl Host {
             turn,
             None,
             move |log| log.remove_deleted(now),
-            |host, turn, result| {
+            |replica, turn, result| {
                 if let Err(error) = result {
-                    turn.handle_error_later(host.partition, host.directory, &error);
+                    turn.handle_error_later(replica.partition, replica.directory, &error);
                 }
             },
         );
@@ -166,8 +166,8 @@ impl Host {
                 turn,
                 None,
                 move |log| log.retention(due, up_to),
-                move |host, turn, result| {
-                    host.finish_retention(turn, result, consumed);
+                move |replica, turn, result| {
+                    replica.finish_retention(turn, result, consumed);
                 },
             );
         }

@@ -6,13 +6,13 @@ use vltava_commitlog::log::{ProducerCheck, ProducerState};
 use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, LeaderEpoch, Level, Offset, ProducerId};
 
-use super::Host;
+use super::Replica;
 use crate::batch_admission::{Leader, LogFacts, Position, Verdict};
 use crate::shard::command::{Acks, AppendOrigin, Produce};
 use crate::shard::shared::ReplicaRole;
 use crate::shard::turn::Turn;
 
-impl Host {
+impl Replica {
     pub(super) fn admit(&self, turn: &Turn<'_>, check: ProducerCheck, request: &Produce) -> Verdict {
         let AppendOrigin::Client { client, attempt, .. } = request.origin else { return check.into() };
         let position = Position::of(request.batch.header(), client, check, self);
@@ -54,7 +54,7 @@ impl Host {
     }
 }
 
-impl LogFacts for Host {
+impl LogFacts for Replica {
     fn leader_epoch(&self) -> LeaderEpoch {
         self.epoch()
     }

@@ -6,11 +6,11 @@
 use vltava_metadata::LogCut;
 use vltava_model::Offset;
 
-use super::Host;
+use super::Replica;
 use crate::shard::convert::{local_log, settings};
 use crate::shard::turn::Turn;
 
-impl Host {
+impl Replica {
     pub(super) fn pending_cut(&self) -> Option<Offset> {
         let limit = LogCut::limit(&self.assign.cuts, self.log.epochs().latest()?)?;
         // An empty log has nothing to remove, and no batch that proves its epoch after a crash.
@@ -31,10 +31,10 @@ impl Host {
             return turn.discard_later(self.partition, reason);
         }
         tracing::warn!(partition = self.shared.name(), from = %self.log.log_end(), %to, "truncating the log for a mirror resync");
-        self.truncate_log(turn, to, |host, turn, end| match end {
-            Err(error) => turn.handle_error_later(host.partition, host.directory, &error),
-            Ok(_) if turn.state.directories.has_failed(host.directory) => {}
-            Ok(_) => host.restart_after_cut(turn),
+        self.truncate_log(turn, to, |replica, turn, end| match end {
+            Err(error) => turn.handle_error_later(replica.partition, replica.directory, &error),
+            Ok(_) if turn.state.directories.has_failed(replica.directory) => {}
+            Ok(_) => replica.restart_after_cut(turn),
         });
     }
 
