@@ -12,13 +12,13 @@ use std::{env, fs, io};
 const MODULES: &[(&str, &str)] = &[
     ("vltava_threads", "crates/foundations/threads/src/lib.rs"),
     ("durability", "crates/logs/commitlog/src/durability/mod.rs"),
-    ("standby", "broker/core/src/shard/standby.rs"),
+    ("relief", "broker/core/src/shard/relief.rs"),
     ("threads", "broker/core/src/shard/worker/threads.rs"),
     ("published_offsets", "broker/core/src/shard/shared/published_offsets.rs"),
 ];
 
 /// Shuttle treats every atomic as sequentially consistent, so it would not notice a weaker ordering in these.
-const SEQUENTIALLY_CONSISTENT: &[&str] = &["src/notifier.rs", "src/queue.rs", "shard/standby.rs"];
+const SEQUENTIALLY_CONSISTENT: &[&str] = &["src/notifier.rs", "src/queue.rs", "shard/relief.rs"];
 
 fn main() -> io::Result<()> {
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets it"));

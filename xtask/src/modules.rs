@@ -61,7 +61,7 @@ const LAYERS: &[&[&str]] = &[
         "shard/handle",
         "shard/proposal",
         "shard/shared",
-        "shard/standby",
+        "shard/relief",
         "shard/wake_batching",
     ],
     &["replication/follower"],

@@ -209,7 +209,7 @@ pub async fn lead(state: &Arc<BrokerState>, partition: TopicPartition, topic: &s
         image: Arc::new(single_replica()),
         eligible: Vec::new(),
         racks: Default::default(),
-        standbys: Vec::new(),
+        leaving: Vec::new(),
         config: Arc::new(TopicConfig { min_insync_replicas: 1, ..TopicConfig::default() }),
         cluster: ClusterConfig::default(),
         level: vltava_model::Level::HIGHEST,

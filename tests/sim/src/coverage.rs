@@ -43,11 +43,11 @@ mod tests {
     #[test]
     fn a_branch_is_unreached_until_a_run_reports_it() {
         let mut coverage = BranchCoverage::default();
-        coverage.add_run("PANIC in StandbyTurn");
+        coverage.add_run("PANIC in ReliefTurn");
         assert_eq!(coverage.unreached(), Branch::ALL);
-        Branch::StandbyTurn.mark();
+        Branch::ReliefTurn.mark();
         coverage.add_run(&format!("seed 1\n{}\ntrace 00", report()));
-        assert!(!coverage.unreached().contains(&Branch::StandbyTurn));
+        assert!(!coverage.unreached().contains(&Branch::ReliefTurn));
         assert!(coverage.unreached().contains(&Branch::ElectionFromElr));
     }
 }

@@ -208,7 +208,7 @@ pub struct Assign {
     /// The racks of its replicas, if `min.insync.racks` is above 1.
     pub racks: BrokerRacks,
     /// The replicas that are in the ISR only while it needs them.
-    pub standbys: Vec<NodeId>,
+    pub leaving: Vec<NodeId>,
     pub config: Arc<TopicConfig>,
     pub cluster: ClusterConfig,
     /// The cluster's feature level.

@@ -145,7 +145,7 @@ pub(super) fn settings(assign: &Assign) -> PartitionSettings {
         is_handover_enabled: assign.level >= Level::LEADER_HANDOVER,
         min_insync_racks: assign.config.min_insync_racks,
         racks: assign.racks.clone(),
-        standbys: assign.standbys.clone(),
+        leaving: assign.leaving.clone(),
         stall_time_max: stall_max.min(lag_max),
         ..PartitionSettings::new(assign.config.min_insync_replicas, lag_max, durability)
     }

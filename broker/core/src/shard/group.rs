@@ -8,7 +8,7 @@ use vltava_commitlog::log::{SyncPoint, UnsavedEpochs};
 use vltava_model::{DirectoryId, TopicPartition};
 use vltava_partition::{LogPosition, RequestToken};
 
-use super::standby::ShardSender;
+use super::relief::ShardSender;
 use crate::directories::Directories;
 
 /// The position up to which a group makes a partition durable.

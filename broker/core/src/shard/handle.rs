@@ -8,8 +8,8 @@ use vltava_threads::lock;
 use vltava_threads::queue::{SendError, Sender};
 
 use super::command::Command;
+use super::relief::{Relief, ShardSender};
 use super::shared::PartitionShared;
-use super::standby::{ShardSender, Standby};
 use super::wake_batching::{Wake, WakeBatching};
 
 /// The delay before a full queue is retried.
@@ -59,8 +59,8 @@ impl ShardHandle {
         }
     }
 
-    pub(super) fn standby(&self) -> &Arc<Standby> {
-        self.inner.queue.standby()
+    pub(super) fn relief(&self) -> &Arc<Relief> {
+        self.inner.queue.relief()
     }
 
     /// Queues a client's request, or fails if the queue is full. A closed shard drops the command, and with
@@ -197,15 +197,15 @@ mod tests {
         let (queue, _commands) = queue::bounded(&Notifier::new(), 2);
         let shard = ShardHandle::new(queue);
         let command = || Command::DirectoryFailed { directory: DirectoryId::new(1) };
-        shard.standby().activate(Instant::now());
-        shard.standby().take_wake();
+        shard.relief().activate(Instant::now());
+        shard.relief().take_wake();
         CommandBurst::default().send(&shard, command()).await;
-        assert!(shard.standby().take_wake());
+        assert!(shard.relief().take_wake());
         let mut burst = CommandBurst::default();
         burst.send(&shard, command()).await;
-        assert!(!shard.standby().take_wake());
+        assert!(!shard.relief().take_wake());
         assert!(burst.send(&shard, command()).now_or_never().is_none());
-        assert!(shard.standby().take_wake());
+        assert!(shard.relief().take_wake());
     }
 
     /// A shard that missed a wake-up would serve the request only at its next timer.
@@ -216,18 +216,18 @@ mod tests {
         let now = Instant::now();
         let send =
             || shard.send_batched(Command::DirectoryFailed { directory: DirectoryId::new(1) }, now).unwrap();
-        shard.standby().activate(now);
-        shard.standby().take_wake();
+        shard.relief().activate(now);
+        shard.relief().take_wake();
         send();
-        assert!(shard.standby().take_wake());
+        assert!(shard.relief().take_wake());
         for _ in 0..2 {
             send();
             send();
-            assert!(!shard.standby().take_wake());
+            assert!(!shard.relief().take_wake());
             while Arc::strong_count(&shard.inner) > 1 {
                 tokio::task::yield_now().await;
             }
-            assert!(shard.standby().take_wake());
+            assert!(shard.relief().take_wake());
         }
     }
 }

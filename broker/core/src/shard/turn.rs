@@ -15,8 +15,8 @@ use vltava_threads::queue::Receiver;
 
 use super::group::{self, Completion, JournalGroups};
 use super::handle::ShardHandle;
+use super::relief::ShardSender;
 use super::shared::is_missing;
-use super::standby::ShardSender;
 use crate::damage_tracker::Cause;
 use crate::replication::follower::ProgressReport;
 use crate::shard::proposal::Proposals;

@@ -38,7 +38,7 @@ branches! {
     ReplayOfSegmentSync,
     ReplayOfTruncation,
     FlushMessagesReached,
-    StandbyTurn,
+    ReliefTurn,
     InlineFollowerProgress,
     AppendToFullDisk,
     DuplicateBatch,

@@ -116,7 +116,7 @@ pub struct PartitionSettings {
     /// The racks of the replicas; needed only if `min_insync_racks` is above 1.
     pub racks: BrokerRacks,
     /// The replicas that are in the ISR only while it needs them (`drained.leave.isr`).
-    pub standbys: Vec<NodeId>,
+    pub leaving: Vec<NodeId>,
     /// `replica.lag.time.max.ms`: how long a follower may lag before it leaves the ISR.
     pub lag_time_max: Duration,
     /// `replica.stall.time.max.ms`: how long a lagging follower may make no progress, while records wait for
@@ -142,7 +142,7 @@ impl PartitionSettings {
             min_insync,
             min_insync_racks: 1,
             racks: BrokerRacks::NONE,
-            standbys: Vec::new(),
+            leaving: Vec::new(),
             lag_time_max,
             stall_time_max: lag_time_max,
             durability,

@@ -14,35 +14,35 @@ use crate::isr::Members;
 use crate::leader::Leader;
 use crate::remote::RemoteReplica;
 
-/// A standby never leaves the leader as the only in-sync replica, whatever `min.insync.replicas` allows.
-const MEMBERS_WITHOUT_STANDBY_MIN: usize = 2;
+/// A leaving replica never leaves the leader as the only in-sync replica, whatever `min.insync.replicas` allows.
+const STAYING_MEMBERS_MIN: usize = 2;
 
 impl Leader {
     /// Whether a follower may join the ISR once its log is long enough: it is subscribed with its current
-    /// broker epoch, and is not fenced, shutting down or a spare standby.
+    /// broker epoch, and is not fenced, shutting down or an unneeded leaving replica.
     pub(crate) fn may_join(&self, ctx: &Context, node: NodeId, remote: &RemoteReplica) -> bool {
         let subscribed = remote.identity().map(|identity| identity.broker_epoch);
         let is_current = subscribed == ctx.eligible(node) || seeded(SeededBug::JoinsUnderUnseenRegistration);
         subscribed.is_some()
             && is_current
             && remote.subscription().is_some()
-            && !self.is_spare_standby(ctx, node)
+            && !self.is_free_to_leave(ctx, node)
     }
 
-    /// Whether a follower is a standby, and the ISR has enough working members without standbys.
-    fn is_spare_standby(&self, ctx: &Context, node: NodeId) -> bool {
-        let standbys = &ctx.settings.standbys;
-        if !standbys.contains(&node) {
+    /// Whether a follower is a leaving replica, and the ISR has enough working members without leaving replicas.
+    fn is_free_to_leave(&self, ctx: &Context, node: NodeId) -> bool {
+        let leaving = &ctx.settings.leaving;
+        if !leaving.contains(&node) {
             return false;
         }
         let working = self.isr.committed().iter().copied().filter(|member| {
             ctx.eligible(*member).is_some()
                 && match self.remotes.get(member) {
-                    Some(remote) => !standbys.contains(member) && is_keeping_up(ctx, remote),
+                    Some(remote) => !leaving.contains(member) && is_keeping_up(ctx, remote),
                     None => !self.cannot_lead(ctx),
                 }
         });
-        working.clone().count() >= MEMBERS_WITHOUT_STANDBY_MIN && ctx.is_enough(working)
+        working.clone().count() >= STAYING_MEMBERS_MIN && ctx.is_enough(working)
     }
 
     fn cannot_lead(&self, ctx: &Context) -> bool {
@@ -82,13 +82,13 @@ impl Leader {
     }
 
     /// The ISR to propose, if it differs from the committed one. In order of priority: remove ineligible
-    /// members and spare standbys, add all that can join, remove those that don't keep up. Adding comes first
+    /// members and unneeded leaving replicas, add all that can join, remove those that don't keep up. Adding comes first
     /// so that the ISR is never smaller than necessary.
     fn target_isr(&self, ctx: &Context) -> Option<Members> {
         let local = ctx.local.node;
         let committed = self.isr.committed();
         let stays = |node: NodeId| {
-            node == local || (ctx.eligible(node).is_some() && !self.is_spare_standby(ctx, node))
+            node == local || (ctx.eligible(node).is_some() && !self.is_free_to_leave(ctx, node))
         };
         if committed.iter().any(|node| !stays(*node)) {
             return Some(self.members(ctx, |node, _| committed.contains(&node) && stays(node)));

@@ -45,7 +45,7 @@ impl DamageSurvey {
         self.narrow.clear();
         self.emptied.clear();
         // Their replicas never join the ISR.
-        let standbys: BTreeSet<NodeId> = image
+        let leaving: BTreeSet<NodeId> = image
             .brokers()
             .map(|it| it.node_id)
             .filter(|node| image.broker_config(*node).is_leaving_isr)
@@ -59,7 +59,7 @@ impl DamageSurvey {
                 if fault.is_none()
                     && partition.emptied.contains(&node)
                     && !is_moving
-                    && !standbys.contains(&node)
+                    && !leaving.contains(&node)
                 {
                     self.emptied.push((of, node));
                 }

@@ -17,7 +17,7 @@ use crate::durability::{JournalError, JournalObserver};
 use crate::sync::{Mutex, mpsc};
 use crate::{explore, journal};
 
-include!(concat!(env!("OUT_DIR"), "/standby.rs"));
+include!(concat!(env!("OUT_DIR"), "/relief.rs"));
 
 /// Commits hang while this is locked, because the committing thread reports to the observer.
 #[derive(Default)]
@@ -60,7 +60,7 @@ fn with_shard(test: fn(&ShardHandle, &CommitGate)) {
     let worker = Worker::new(journal.clone());
     let shard = worker.shard.clone();
     let primary = thread::spawn(move || worker.run());
-    // The first commit always wakes the standby to set its alarm, which would hide a lost wake-up.
+    // The first commit always wakes the relief thread to set its alarm, which would hide a lost wake-up.
     call(&shard, Action::Append);
     test(&shard, &gate);
     // With a commit in progress, either thread may close the shard.

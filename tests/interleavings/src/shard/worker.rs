@@ -7,7 +7,7 @@ use std::time::Instant;
 use vltava_model::Offset;
 use vltava_storage::hang_detection::CallTimer;
 
-use super::standby::{ShardSender, Standby};
+use super::relief::{Relief, ShardSender};
 use crate::durability::{CommitClaim, EntryBody, Journal};
 use crate::sync::mpsc::Sender;
 use crate::vltava_threads::Notifier;
@@ -48,8 +48,8 @@ pub struct ShardHandle {
 }
 
 impl ShardHandle {
-    fn standby(&self) -> &Arc<Standby> {
-        self.queue.standby()
+    fn relief(&self) -> &Arc<Relief> {
+        self.queue.relief()
     }
 
     fn set_runner(&self, runner: Weak<dyn InlineRunner>) {
@@ -110,7 +110,7 @@ impl Worker {
         let (sender, commands) = queue::unbounded(&notifier);
         let (done, completions) = queue::unbounded(&notifier);
         let shard = ShardHandle { queue: ShardSender::new(sender, Arc::default()), runner: Arc::default() };
-        let done = ShardSender::new(done, shard.standby().clone());
+        let done = ShardSender::new(done, shard.relief().clone());
         Self {
             shard,
             state: Arc::new(BrokerState { shard_calls: ShardCalls, journal }),

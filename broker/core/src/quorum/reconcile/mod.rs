@@ -75,7 +75,7 @@ pub struct Reconciler {
     image: Image,
     phase: ReconcilerPhase,
     /// The brokers that are drained with `drained.leave.isr`.
-    standby_brokers: BTreeSet<NodeId>,
+    leaving_brokers: BTreeSet<NodeId>,
     moved: mpsc::UnboundedSender<Vec<TopicPartition>>,
 }
 
@@ -91,7 +91,7 @@ impl Reconciler {
             shards,
             image: Image::empty(),
             phase: ReconcilerPhase::CatchingUp { target: None },
-            standby_brokers: BTreeSet::new(),
+            leaving_brokers: BTreeSet::new(),
             moved,
         }
     }
@@ -273,8 +273,8 @@ impl Reconciler {
         for target in delta.configs() {
             if let ConfigTarget::Broker(node) = target {
                 let has_changed = match self.image.broker_config(*node).is_leaving_isr {
-                    true => self.standby_brokers.insert(*node),
-                    false => self.standby_brokers.remove(node),
+                    true => self.leaving_brokers.insert(*node),
+                    false => self.leaving_brokers.remove(node),
                 };
                 changed_brokers.extend(has_changed.then_some(*node));
             }
@@ -344,8 +344,8 @@ impl Reconciler {
             false => BrokerRacks::NONE,
         };
         // A reassignment waits for its replicas to be in sync.
-        let standbys = match image.adding.is_empty() && image.removing.is_empty() {
-            true => self.standby_brokers.iter().copied().filter(|node| image.has_replica(*node)).collect(),
+        let leaving = match image.adding.is_empty() && image.removing.is_empty() {
+            true => self.leaving_brokers.iter().copied().filter(|node| image.has_replica(*node)).collect(),
             false => Vec::new(),
         };
         Some(Assign {
@@ -355,7 +355,7 @@ impl Reconciler {
             image,
             eligible,
             racks,
-            standbys,
+            leaving,
             config,
             cluster,
             level: self.image.level(),

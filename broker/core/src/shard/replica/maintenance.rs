@@ -69,7 +69,7 @@ impl Replica {
         self.log.set_clock_confirmed(true);
         // A replica that was away for days is about to copy later segments, whose times are closer to the truth than the present.
         let me = turn.state.node_id;
-        let is_in_sync = self.assign.image.isr.contains(&me) || self.assign.standbys.contains(&me);
+        let is_in_sync = self.assign.image.isr.contains(&me) || self.assign.leaving.contains(&me);
         if is_in_sync && let Err(error) = self.log.stamp_unknown_times(now_ms) {
             turn.handle_error_later(self.partition, self.directory, &error);
         }

@@ -408,7 +408,7 @@ impl Replica {
     fn start_ack_timers(&mut self, log_end: Offset, now: Time) {
         for Subscriber { follower, ack_timer, .. } in &mut self.subscribers {
             if ack_timer.is_due(now)
-                && (self.machine.may_be_in_sync(*follower) || self.assign.standbys.contains(follower))
+                && (self.machine.may_be_in_sync(*follower) || self.assign.leaving.contains(follower))
             {
                 ack_timer.start(log_end, now);
             }

@@ -20,8 +20,8 @@ use vltava_threads::queue::{self, Disconnected, Receiver};
 use super::command::{Assign, Command, Produce, ProduceFailure, SubscribeOutcome};
 use super::group::{Completion, JournalGroups};
 use super::handle::ShardHandle;
+use super::relief::ShardSender;
 use super::replica::{Payload, Replica};
-use super::standby::ShardSender;
 use super::turn::{DeferredWork, RESUBMIT_DELAY, Turn, TurnResources};
 use crate::directories::DeletedFiles;
 use crate::shard::proposal::Proposals;
@@ -97,7 +97,7 @@ impl Worker {
             acks: Vec::new(),
             deferred: Vec::new(),
             changes: VecDeque::new(),
-            done: ShardSender::new(done, shard.standby().clone()),
+            done: ShardSender::new(done, shard.relief().clone()),
             completions: Arc::new(completions),
             stash: VecDeque::new(),
             flush_timers: BTreeSet::new(),

@@ -1,7 +1,7 @@
 //! The two threads of a shard, which share its [`Worker`] under a lock.
 //!
 //! The primary thread normally runs every turn. When the journal is idle, it unlocks the worker and commits the
-//! turn's group itself. Only a message or a timer during that commit wakes the standby thread, so a slow or
+//! turn's group itself. Only a message or a timer during that commit wakes the relief thread, so a slow or
 //! hung fsync does not block the shard.
 
 use std::sync::{Arc, Mutex};
@@ -15,7 +15,7 @@ use super::{LoopControl, Pause, Worker};
 use crate::shard::command::Command;
 use crate::shard::group::Completion;
 use crate::shard::handle::InlineRunner;
-use crate::shard::standby::Standby;
+use crate::shard::relief::Relief;
 
 /// Lets a thread watch the worker's queues without holding its lock.
 pub(super) struct Inbox {
@@ -47,13 +47,13 @@ struct SharedWorker {
     /// `None` once the shard is closed.
     worker: Mutex<Option<Worker>>,
     inbox: Inbox,
-    standby: Arc<Standby>,
+    relief: Arc<Relief>,
 }
 
-/// Ends the standby thread, also if the primary thread panics.
-struct StandbyGuard<'a>(&'a Standby);
+/// Ends the relief thread, also if the primary thread panics.
+struct ReliefGuard<'a>(&'a Relief);
 
-impl Drop for StandbyGuard<'_> {
+impl Drop for ReliefGuard<'_> {
     fn drop(&mut self) {
         self.0.stop();
     }
@@ -66,36 +66,36 @@ impl Worker {
         let timer = state.shard_calls.attend();
         let inbox = Inbox::of(&self);
         let shard = self.shard.clone();
-        let standby = shard.standby().clone();
-        let shared = Arc::new(SharedWorker { worker: Mutex::new(Some(self)), inbox, standby });
+        let relief = shard.relief().clone();
+        let shared = Arc::new(SharedWorker { worker: Mutex::new(Some(self)), inbox, relief });
         shard.set_runner(Arc::<SharedWorker>::downgrade(&shared));
-        let for_standby = shared.clone();
-        let spawned = vltava_threads::spawn("shard-standby", move || {
+        let for_relief = shared.clone();
+        let spawned = vltava_threads::spawn("shard-relief", move || {
             state.shard_calls.attend();
-            for_standby.run_standby();
+            for_relief.run_relief();
         });
         if let Err(error) = &spawned {
             tracing::warn!(
                 %error,
-                "cannot start a shard's standby thread: produce latency will be slightly higher. Check the \
+                "cannot start a shard's relief thread: produce latency will be slightly higher. Check the \
                  limit on threads (TasksMax or `ulimit -u`)"
             );
         }
         shared.run_primary(&timer, spawned.is_ok());
         if spawned.is_ok_and(|thread| thread.join().is_err()) {
-            tracing::error!("a shard's standby thread panicked: report a bug with the log");
+            tracing::error!("a shard's relief thread panicked: report a bug with the log");
         }
     }
 }
 
 impl SharedWorker {
-    fn run_primary(&self, timer: &Arc<CallTimer>, has_standby: bool) {
-        let _guard = StandbyGuard(&self.standby);
+    fn run_primary(&self, timer: &Arc<CallTimer>, has_relief: bool) {
+        let _guard = ReliefGuard(&self.relief);
         let unwatched_timer = Arc::new(CallTimer::default());
         loop {
             let mut slot = lock(&self.worker);
             let Some(worker) = begin_turn(&mut slot) else { return };
-            let claim = if has_standby {
+            let claim = if has_relief {
                 worker.end_turn_with_claim()
             } else {
                 worker.end_turn();
@@ -107,34 +107,34 @@ impl SharedWorker {
                 self.inbox.wait(pause);
                 continue;
             };
-            self.standby.activate(pause.until);
+            self.relief.activate(pause.until);
             if self.inbox.is_ready(pause) {
-                self.standby.wake();
+                self.relief.wake();
             }
             // A hung commit does not stop the shard, so it must not end the broker's session.
             unwatched_timer.track_current_thread();
-            // The completion is queued before this thread locks again: the standby may wait for it in a turn.
-            claim.commit(|| self.standby.deactivate());
+            // The completion is queued before this thread locks again: the relief thread may wait for it in a turn.
+            claim.commit(|| self.relief.deactivate());
             timer.track_current_thread();
         }
     }
 
-    fn run_standby(&self) {
-        while self.standby.wait() {
-            while self.standby.is_active() {
+    fn run_relief(&self) {
+        while self.relief.wait() {
+            while self.relief.is_active() {
                 let mut slot = lock(&self.worker);
                 // Checked under the lock, so that a turn of the primary thread follows each one here. Otherwise
                 // that thread could sleep past a new timer, or share the notifier with a wait in this turn.
-                if !self.standby.is_active() {
+                if !self.relief.is_active() {
                     break;
                 }
                 let Some(worker) = begin_turn(&mut slot) else { return };
-                vltava_model::mark_branch!(StandbyTurn);
+                vltava_model::mark_branch!(ReliefTurn);
                 worker.end_turn();
                 let pause = worker.pause();
                 drop(slot);
                 if !self.inbox.is_ready(pause) {
-                    self.standby.wake_by(pause.until);
+                    self.relief.wake_by(pause.until);
                     break;
                 }
             }

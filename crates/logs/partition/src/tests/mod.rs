@@ -4,9 +4,9 @@ mod following;
 mod handover;
 mod isr;
 mod leading;
+mod leaving_replicas;
 mod racks;
 mod stalls;
-mod standbys;
 mod stored_watermark;
 mod tombstones;
 

@@ -9,8 +9,8 @@ mod inline;
 mod log_changes;
 mod mirror_guard;
 mod produce;
+mod relief;
 mod retention;
-mod standby;
 mod swaps;
 mod transactions;
 mod watermarks;
@@ -150,7 +150,7 @@ impl Follower {
             image: Arc::new(image),
             eligible: Vec::new(),
             racks: Default::default(),
-            standbys: Vec::new(),
+            leaving: Vec::new(),
             config: Arc::new(self.config.clone()),
             cluster: ClusterConfig::default(),
             level: self.level,

@@ -1,4 +1,4 @@
-//! Wakes a shard's standby thread, which runs the shard while its primary thread waits for an fsync.
+//! Wakes a shard's relief thread, which runs the shard while its primary thread waits for an fsync.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -8,7 +8,7 @@ use vltava_threads::queue::{SendError, Sender};
 use vltava_threads::{Notifier, lock};
 
 #[derive(Default)]
-pub struct Standby {
+pub struct Relief {
     /// Set while the primary thread commits a journal group.
     is_active: AtomicBool,
     is_woken: AtomicBool,
@@ -18,7 +18,7 @@ pub struct Standby {
     notifier: Notifier,
 }
 
-impl Standby {
+impl Relief {
     pub fn is_active(&self) -> bool {
         self.is_active.load(Ordering::SeqCst)
     }
@@ -72,12 +72,12 @@ impl Standby {
 /// Sends to one of a shard's queues, and wakes whichever of its threads is responsible.
 pub struct ShardSender<T> {
     queue: Sender<T>,
-    standby: Arc<Standby>,
+    relief: Arc<Relief>,
 }
 
 impl<T> ShardSender<T> {
-    pub fn new(queue: Sender<T>, standby: Arc<Standby>) -> Self {
-        Self { queue, standby }
+    pub fn new(queue: Sender<T>, relief: Arc<Relief>) -> Self {
+        Self { queue, relief }
     }
 
     pub fn send(&self, message: T) -> Result<(), SendError<T>> {
@@ -93,8 +93,8 @@ impl<T> ShardSender<T> {
 
     pub fn wake(&self) {
         self.queue.wake();
-        if self.standby.is_active() {
-            self.standby.wake();
+        if self.relief.is_active() {
+            self.relief.wake();
         }
     }
 
@@ -102,14 +102,14 @@ impl<T> ShardSender<T> {
         self.queue.len()
     }
 
-    pub fn standby(&self) -> &Arc<Standby> {
-        &self.standby
+    pub fn relief(&self) -> &Arc<Relief> {
+        &self.relief
     }
 }
 
 impl<T> Clone for ShardSender<T> {
     fn clone(&self) -> Self {
-        Self::new(self.queue.clone(), self.standby.clone())
+        Self::new(self.queue.clone(), self.relief.clone())
     }
 }
 
@@ -123,18 +123,18 @@ mod tests {
 
     /// Without this wake-up, a message would wait for the next timer or the end of the fsync.
     #[test]
-    fn a_message_wakes_the_standby_only_during_a_commit() {
+    fn a_message_wakes_the_relief_only_during_a_commit() {
         let (queue, _messages) = queue::unbounded(&Notifier::new());
         let sender = ShardSender::new(queue, Arc::default());
-        let standby = sender.standby();
+        let relief = sender.relief();
         let is_woken_by_message = || {
-            standby.is_woken.store(false, Ordering::SeqCst);
+            relief.is_woken.store(false, Ordering::SeqCst);
             sender.send(()).unwrap();
-            standby.is_woken.load(Ordering::SeqCst)
+            relief.is_woken.load(Ordering::SeqCst)
         };
-        standby.activate(Instant::now() + Duration::from_secs(60));
+        relief.activate(Instant::now() + Duration::from_secs(60));
         assert!(is_woken_by_message());
-        standby.deactivate();
+        relief.deactivate();
         assert!(!is_woken_by_message());
     }
 }

@@ -48,12 +48,12 @@ fn commands_and_timers_run_during_a_hung_commit() {
     let primary = std::thread::spawn(move || worker.run());
     // Only a timer can end this request.
     assert!(wait_for(|| expiring.try_recv().ok()).is_err());
-    assert!(shard.standby().is_active());
+    assert!(shard.relief().is_active());
     let _pending = produce(TIMEOUT);
     wait_for(|| (alone.shared.log_end() == Offset::new(2)).then_some(()));
     assert_eq!(alone.shared.durable_end(), Offset::ZERO);
 
-    // The standby now holds the worker and waits for the primary thread's group.
+    // The relief thread now holds the worker and waits for the primary thread's group.
     let (done, mut closed) = oneshot::channel();
     shard.send(Command::Close { done }).unwrap();
     wait_for(|| (shard.depth() == 0).then_some(()));
