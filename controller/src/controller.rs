@@ -26,7 +26,7 @@ use crate::identity::Identity;
 use crate::listener::{self, Services};
 use crate::metadata_directory::{self, MetadataDirectory, StartError};
 use crate::options::{
-    ConditionHook, ConfiguredVoter, ControllerOptions, ControllerSettings, FatalHook, Listen,
+    ConfiguredVoter, ControllerOptions, ControllerSettings, FatalHook, HealthReportHook, Listen,
 };
 use crate::queue::{Job, Queue};
 use crate::raft::addresses::Addresses;
@@ -202,7 +202,7 @@ impl Components {
         &self,
         socket: Listener,
         listener_access: ListenerAccess,
-        condition: Option<ConditionHook>,
+        condition: Option<HealthReportHook>,
         diagnostics: DiagnosticsHook,
         mut stop: watch::Receiver<bool>,
         disconnect: watch::Receiver<bool>,
@@ -221,7 +221,7 @@ impl Components {
         })
     }
 
-    fn services(&self, condition: Option<ConditionHook>, diagnostics: DiagnosticsHook) -> Services {
+    fn services(&self, condition: Option<HealthReportHook>, diagnostics: DiagnosticsHook) -> Services {
         let sessions = Sessions {
             local: self.local.clone(),
             published: self.local.published.clone(),

@@ -59,7 +59,9 @@ pub use controller::{Controller, StartFuture};
 pub use decide::FirstUser;
 pub use handle::{ControllerHandle, ControllerMetrics, QuorumView};
 pub use metadata_directory::StartError;
-pub use options::{ConditionHook, ConfiguredVoter, ControllerOptions, ControllerSettings, FatalHook, Listen};
+pub use options::{
+    ConfiguredVoter, ControllerOptions, ControllerSettings, FatalHook, HealthReportHook, Listen,
+};
 pub use state_machine::PublishedMetadata;
 pub use vltava_raft_store::Position;
 

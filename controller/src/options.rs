@@ -21,7 +21,7 @@ use crate::decide::{self, FirstUser};
 pub type FatalHook = Arc<dyn Fn(String) + Send + Sync>;
 
 /// Describes the machine for early warnings, without blocking.
-pub type ConditionHook = Arc<dyn Fn() -> ControllerCondition + Send + Sync>;
+pub type HealthReportHook = Arc<dyn Fn() -> ControllerCondition + Send + Sync>;
 
 /// A controller of `controller.quorum.voters`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -69,7 +69,7 @@ pub struct ControllerOptions {
     pub dialer: Dialer,
     /// A user that the cluster begins with, if this controller forms it.
     pub first_user: Option<FirstUser>,
-    pub condition: Option<ConditionHook>,
+    pub condition: Option<HealthReportHook>,
     pub diagnostics: DiagnosticsHook,
     /// Called on an error after which the process must not continue.
     pub fatal: FatalHook,

@@ -1,12 +1,12 @@
 //! Assembles a node from its config: controller, broker, listeners, security, metrics and the console.
 
 mod certificates;
-mod condition;
 mod console_access;
 mod diagnostics;
 mod disk_metrics;
 mod file_access;
 mod healing_metrics;
+mod health_report;
 mod issuers;
 mod listeners;
 mod metrics;

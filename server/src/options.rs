@@ -20,7 +20,7 @@ use vltava_proto::diagnostics::DiagnosticsHook;
 use vltava_raft_store::LogEngine;
 use vltava_storage::{FilePool, Storage};
 
-use super::condition;
+use super::health_report;
 use super::security::Security;
 
 /// `access` checks the permissions of the controller's clients.
@@ -65,7 +65,7 @@ pub fn controller(
         dialer: security.certificates.dialer(),
         diagnostics: diagnostics.clone(),
         first_user: security.first_user(),
-        condition: Some(condition::hook(
+        condition: Some(health_report::hook(
             security.certificates.clone(),
             config.storage.metadata_dir.clone(),
             config.rack.clone(),

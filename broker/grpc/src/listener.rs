@@ -39,7 +39,6 @@ use crate::access::AccessService;
 use crate::activity::ActivityService;
 use crate::admin::AdminService;
 use crate::admission::AdmissionLayer;
-use crate::condition::ConditionService;
 use crate::connection_shares::ConnectionShares;
 use crate::dead_letters::DeadLetterService;
 use crate::detour::DetourService;
@@ -47,6 +46,7 @@ use crate::diagnostics::DiagnosticsService;
 use crate::groups::GroupService;
 use crate::gzip::WithGzip;
 use crate::health;
+use crate::health_reports::HealthReportService;
 use crate::log::{LogService, ReplicaService};
 use crate::message_memory::{WithMessageMemory, carries_records};
 use crate::schedule::ScheduleService;
@@ -206,7 +206,7 @@ fn add_admin_services(routes: &mut GrpcRoutes, services: &Services) {
     let activity = ActivityServer::new(ActivityService::new(services.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let condition = ConditionServer::new(ConditionService::new(services.clone()))
+    let condition = ConditionServer::new(HealthReportService::new(services.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let admin = AdminServer::new(AdminService::new(services.clone()))

@@ -4,12 +4,12 @@
 mod access;
 mod activity;
 mod backup;
-mod condition;
 mod dead_letters;
 mod deleted_topics;
 mod diagnostics;
 mod groups;
 mod healing;
+mod health_reports;
 mod mirrors;
 mod remote_store;
 mod retry;

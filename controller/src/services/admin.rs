@@ -15,7 +15,7 @@ use super::authorisation::{Operation, admit, log_changes};
 use super::changes::{Change, with_changes};
 use super::{delivery_author, describe, status_of};
 use crate::decide;
-use crate::options::ConditionHook;
+use crate::options::HealthReportHook;
 use crate::queue::{Queue, QueueError};
 use crate::raft::membership::Members;
 use crate::state_machine::PublishedMetadata;
@@ -32,7 +32,7 @@ pub(crate) struct AdminService {
     pub published: PublishedMetadata,
     pub members: Members,
     pub timing: Timing,
-    pub condition: Option<ConditionHook>,
+    pub condition: Option<HealthReportHook>,
 }
 
 impl AdminService {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
-use vltava_broker_grpc::condition::may_see_mirror_problem;
+use vltava_broker_grpc::health_reports::may_see_mirror_problem;
 use vltava_kafka_client::OffsetKind;
 use vltava_model::Refusal;
 use vltava_proto::v1::{

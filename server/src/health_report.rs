@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use tokio::sync::watch;
-use vltava_controller::ConditionHook;
+use vltava_controller::HealthReportHook;
 use vltava_proto::v1::{CertificateExpiry, ControllerCondition};
 
 use super::certificates::Certificates;
@@ -19,7 +19,7 @@ struct DiskSpace {
 
 /// The disk is measured in the background for as long as the hook exists, since a disk that hangs must not
 /// delay a description of the quorum.
-pub fn hook(certificates: Certificates, metadata_dir: PathBuf, rack: Option<String>) -> ConditionHook {
+pub fn hook(certificates: Certificates, metadata_dir: PathBuf, rack: Option<String>) -> HealthReportHook {
     let (sender, space) = watch::channel(DiskSpace::default());
     let path = metadata_dir.display().to_string();
     tokio::spawn(measure(metadata_dir, sender));

@@ -40,18 +40,18 @@ const REPLICAS_MAX: usize = 100;
 const REVERT_REPORT_PERIOD: Duration = Duration::from_secs(24 * 60 * 60);
 
 #[derive(Clone)]
-pub struct ConditionService {
+pub struct HealthReportService {
     services: Services,
 }
 
-impl ConditionService {
+impl HealthReportService {
     pub fn new(services: Services) -> Self {
         Self { services }
     }
 }
 
 #[tonic::async_trait]
-impl Condition for ConditionService {
+impl Condition for HealthReportService {
     async fn describe_brokers(
         &self,
         request: Request<DescribeBrokersRequest>,
