@@ -203,7 +203,7 @@ pub async fn lead(state: &Arc<BrokerState>, partition: TopicPartition, topic: &s
     let assign = Assign {
         is_internal: false,
         tier: None,
-        cuts: Vec::new(),
+        truncations: Vec::new(),
         partition,
         topic_name: topic.into(),
         image: Arc::new(single_replica()),

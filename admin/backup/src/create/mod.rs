@@ -5,11 +5,11 @@
 //! |---|---|
 //! | `snapshot` | reads topics, settings and progress |
 //! | `mirrors` | on a standby, waits for the source's records |
-//! | `cut` | chooses the end offsets, and waits for open transactions |
+//! | `end_offsets` | chooses the end offsets, and waits for open transactions |
 //! | `topics` | copies all partitions, and tracks the topics that are left out |
 //! | `partition` | copies what earlier backups lack of one partition |
 
-mod cut;
+mod end_offsets;
 mod mirrors;
 pub(crate) mod partition;
 mod snapshot;

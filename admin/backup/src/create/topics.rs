@@ -10,7 +10,7 @@ use vltava_model::{ErrorCode, TopicPartition, schema_registry};
 use vltava_proto::v1::{CatalogTopic, ExportBatchesRequest, ExportBatchesResponse};
 
 use super::CreateOptions;
-use super::cut::Cut;
+use super::end_offsets::EndOffsets;
 use super::mirrors::MirrorWait;
 use super::partition::{CopiedPartition, LogSource, PartitionCopy};
 use super::snapshot::Snapshot;
@@ -101,9 +101,9 @@ impl<'a> TopicCopies<'a> {
                 (0..topic.partitions.len()).map(move |index| Leader { admin: admin.sticky(), topic, index })
             });
             let leaders = Vec::from_iter(leaders);
-            let cut = Cut::take(&self, &leaders).await?;
-            snapshot.omissions.gaps.extend(cut.gap);
-            let copies = try_each(cut.ends, PARTITIONS_AT_ONCE, async |end| {
+            let end_offsets = EndOffsets::take(&self, &leaders).await?;
+            snapshot.omissions.gaps.extend(end_offsets.gap);
+            let copies = try_each(end_offsets.ends, PARTITIONS_AT_ONCE, async |end| {
                 let partition = partition_of(end.leader.topic, end.leader.index);
                 let copy = PartitionCopy { job, source: end.leader, topic: end.leader.topic, partition };
                 let run = Box::pin(copy.run(end.last_stable, self.options.is_full));

@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 use vltava_commitlog::log::{
     CompactionResult, EpochRule, Log, LogCopy, LogCopyError, LogReader, SourceSegment,
 };
-use vltava_metadata::{LogCut, PartitionImage};
+use vltava_metadata::{LogTruncation, PartitionImage};
 use vltava_model::batch::{Batch, EndMarker};
 use vltava_model::configs::{ClusterConfig, TopicConfig};
 use vltava_model::epochs::LeaderEpochs;
@@ -216,7 +216,7 @@ pub struct Assign {
     /// The recorded manifest, if the cluster has recorded a remote store.
     pub tier: Option<TierProgress>,
     /// The truncations that the log may have missed.
-    pub cuts: Vec<LogCut>,
+    pub truncations: Vec<LogTruncation>,
     /// The state that other threads read.
     pub shared: Arc<PartitionShared>,
     /// `None` if its directory failed.

@@ -2,7 +2,7 @@
 
 use vltava_broker_core::peers::Route;
 use vltava_broker_groups::coordinators::job::Job;
-use vltava_metadata::LogCut;
+use vltava_metadata::LogTruncation;
 use vltava_model::{ErrorCode, LeaderEpoch, NodeId, Refusal, TopicPartition};
 use vltava_proto::v1::{
     LoadScheduleStateRequest, ScheduleProgress, StoreScheduleStateRequest, StoredScheduleState,
@@ -51,7 +51,8 @@ pub async fn load(
         loaded.map_err(|error| Refusal::new(ErrorCode::UnknownServerError, error.to_string()))?;
     // After a resync, the stored state is about the former log until the mirror replaces it.
     if let Some(mirrored) = state.image().mirrors().topic(partition.topic)
-        && let Some(end) = LogCut::limit(mirrored.cuts.of(partition.partition), loaded.leader_epoch)
+        && let Some(end) =
+            LogTruncation::limit(mirrored.truncations.of(partition.partition), loaded.leader_epoch)
     {
         loaded.truncate(end);
     }

@@ -1,10 +1,10 @@
 //! Changes a mirror or its topics. The controller never contacts a source: brokers report what they found there.
 
-mod cuts;
 mod new_topics;
 mod replacement;
 mod settings;
 mod transitions;
+mod truncations;
 
 use vltava_model::ErrorCode;
 use vltava_proto::v1::change_mirror_request::Change;

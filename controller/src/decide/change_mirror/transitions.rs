@@ -35,7 +35,7 @@ pub(super) fn apply(
             continue;
         }
         let mut after = successor(view, mirror, topic, transition)?;
-        after.cuts = super::cuts::after(view, topic, transition)?;
+        after.truncations = super::truncations::after(view, topic, transition)?;
         if transition.clear_missed {
             after.missed.clear();
         }
@@ -43,7 +43,7 @@ pub(super) fn apply(
             records.push(record::mirrored_topic(&after));
         }
         if before.is_none_or(|before| before.state != after.state) {
-            // New cuts must be in one entry with their epochs, or a leader could append records that they remove.
+            // New truncations must be in one entry with their epochs, or a leader could append records that they remove.
             let target = if transition.cuts.is_empty() { &mut epochs } else { &mut records };
             target.extend(match after.state {
                 MirrorState::Promoted => takeover::leader_epochs(view, topic),

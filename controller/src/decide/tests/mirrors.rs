@@ -298,7 +298,8 @@ fn a_cut_is_made_once_in_one_entry_with_its_epoch_and_outlives_the_mirror_state(
         let epoch = cluster.image.topic(own).unwrap().partitions().next().unwrap().1.leader_epoch;
         for later in [both, only(transition(own, Stopped)), only(transition(own, Promoted))] {
             change(&mut cluster, later).unwrap();
-            let cuts = mirrored(&cluster, own).cuts.all().iter().map(|it| (it.offset.get(), it.leader_epoch));
+            let cuts =
+                mirrored(&cluster, own).truncations.all().iter().map(|it| (it.offset.get(), it.leader_epoch));
             assert_eq!(Vec::from_iter(cuts), [(offset, epoch)]);
         }
     }

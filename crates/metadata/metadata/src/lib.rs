@@ -43,8 +43,8 @@ pub use delta::{Change, Delta};
 pub use error::ReplayError;
 pub use image::{
     AccessImage, BrokerImage, BrokerState, ConfigTarget, DamagedReplica, Deletion, Endpoint, FormerName,
-    Image, LeaderRecovery, LogCut, LogCuts, METADATA_VERSION, Mirror, MirroredTopic, MirrorsImage,
-    MissedRange, MissingDirectory, PartitionImage, RecordedStore, RecordedTier, RemovedTopics, TopicImage,
-    stored_epochs_from_proto, stored_epochs_to_proto,
+    Image, LeaderRecovery, LogTruncation, LogTruncations, METADATA_VERSION, Mirror, MirroredTopic,
+    MirrorsImage, MissedRange, MissingDirectory, PartitionImage, RecordedStore, RecordedTier, RemovedTopics,
+    TopicImage, stored_epochs_from_proto, stored_epochs_to_proto,
 };
 pub use local::{ClosedPartition, LocalChanges, LocalPartition};

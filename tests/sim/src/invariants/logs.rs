@@ -15,7 +15,7 @@ use vltava_model::batch::{Batch, BatchHeader};
 use vltava_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
 use vltava_storage::MemoryStorage;
 
-use super::{CheckResult, DiskHealth, Violation, cuts};
+use super::{CheckResult, DiskHealth, Violation, truncations};
 use crate::machine::Machine;
 use crate::replica_files::{self, SegmentFile};
 
@@ -84,7 +84,7 @@ fn collect_replicas(
     for handle in broker.partitions().values() {
         let partition = handle.partition();
         let shared = handle.shared();
-        if matches!(*shared.role(), ReplicaRole::Offline) || cuts::pending(newest, shared).is_some() {
+        if matches!(*shared.role(), ReplicaRole::Offline) || truncations::pending(newest, shared).is_some() {
             continue;
         }
         let replica = Replica::read(broker, shared, disk).map_err(|problem| {
@@ -193,17 +193,17 @@ impl Replica {
             .any(|(place, ours)| theirs.get(&place).is_some_and(|theirs| *theirs != ours))
     }
 
-    /// The committed batches from an offset on; the first is cut there.
+    /// The committed batches from an offset on; the first is truncated there.
     fn committed_from(&self, offset: Offset) -> Result<Vec<Batch>, Violation> {
         let is_wanted = |batch: &&Batch| {
             let end = batch.header().end_offset();
             offset < end && end <= self.high_watermark
         };
-        let cut = |batch: &Batch| match batch.header().base_offset < offset {
+        let truncation = |batch: &Batch| match batch.header().base_offset < offset {
             true => batch.clone().from_offset(offset).map_err(|error| error.to_string()),
             false => Ok(batch.clone()),
         };
-        self.stored.iter().filter(is_wanted).map(cut).collect()
+        self.stored.iter().filter(is_wanted).map(truncation).collect()
     }
 
     /// `newest` is the replica with the highest high watermark.

@@ -6,7 +6,6 @@
 
 mod cancellations;
 mod clocks;
-mod cuts;
 mod follower_reads;
 mod images;
 mod logs;
@@ -18,6 +17,7 @@ mod repairs;
 mod replicas;
 mod reported_ends;
 mod topics;
+mod truncations;
 mod voters;
 
 use std::collections::BTreeMap;

@@ -338,7 +338,8 @@ impl Reconciler {
         let directory = directories.place(partition, recorded.or_else(remembered));
         let topic_name = topic.name.clone();
         let mirrored = self.image.mirrors().topic(topic.id);
-        let cuts = mirrored.map(|it| it.cuts.of(partition.partition).to_vec()).unwrap_or_default();
+        let truncations =
+            mirrored.map(|it| it.truncations.of(partition.partition).to_vec()).unwrap_or_default();
         let racks = match config.min_insync_racks > 1 {
             true => self.image.racks_of(&image.replicas),
             false => BrokerRacks::NONE,
@@ -360,7 +361,7 @@ impl Reconciler {
             cluster,
             level: self.image.level(),
             tier,
-            cuts,
+            truncations,
             shared,
             directory,
         })

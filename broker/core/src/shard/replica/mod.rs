@@ -2,7 +2,6 @@
 
 mod ack_timer;
 mod admission;
-mod cut;
 mod effects;
 mod flush;
 mod follower_reads;
@@ -13,6 +12,7 @@ mod mirror_guard;
 mod produce;
 mod swap;
 mod tiering;
+mod truncation;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -246,8 +246,8 @@ impl Replica {
         self.note_untiered_start(&assign);
         self.assign = assign;
         self.configure_log(turn);
-        let cut = self.pending_cut();
-        if cut.is_some() {
+        let truncation = self.pending_truncation();
+        if truncation.is_some() {
             self.stop(turn);
         }
         self.schedule_flush(turn);
@@ -257,8 +257,8 @@ impl Replica {
             }
             self.step(turn, Event::Configured(after), Payload::default());
         }
-        match cut {
-            Some(to) => self.apply_cut(turn, to),
+        match truncation {
+            Some(to) => self.apply_truncation(turn, to),
             None => self.apply_assignment(turn),
         }
     }
@@ -596,7 +596,7 @@ impl Replica {
             self.suspended_since = None;
             tracing::info!(partition = self.shared.name(), "appends resume");
             self.step(turn, Event::AppendStatusChanged(AppendStatus::Writable), Payload::default());
-            if self.pending_cut().is_some() {
+            if self.pending_truncation().is_some() {
                 return self.assign(turn, self.assign.clone());
             }
         }

@@ -23,7 +23,7 @@ use vltava_model::{MirrorState, Refusal};
 use vltava_proto::v1::{self, MirrorChange, MirrorTask, MirrorTopicChange, MirrorTopicsRequest};
 
 pub use self::cut_steps::run_cut_step;
-use self::truncation::CutError;
+use self::truncation::TruncationError;
 use super::brokers::{self, Reports};
 use super::decide::demotion::attachment;
 use super::decide::resync::{Candidate, ResyncRules, block};
@@ -241,10 +241,12 @@ impl Resync<'_> {
                     .settled_ends(local)
                     .map_err(|it| blocked(format!("{}: repeat the command later", it.message)))?;
             }
-            match Box::pin(self.plan_cut(local, candidate.cutover.as_ref(), &plan, source_starts)).await {
+            match Box::pin(self.plan_truncation(local, candidate.cutover.as_ref(), &plan, source_starts))
+                .await
+            {
                 Ok(cut) => plan = cut,
-                Err(CutError::Impossible(obstacle)) => plan.replacement_reason = obstacle.to_string(),
-                Err(CutError::Refused(refusal)) => return Err(refusal),
+                Err(TruncationError::Impossible(obstacle)) => plan.replacement_reason = obstacle.to_string(),
+                Err(TruncationError::Refused(refusal)) => return Err(refusal),
             }
             // A deleted topic expires, so a replacement saves its surplus too.
             if let Some(cutover) = &candidate.cutover {

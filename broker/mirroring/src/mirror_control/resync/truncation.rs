@@ -26,7 +26,7 @@ use crate::mirror_control::view::{blocked, partition_offset};
 const CONCURRENT_SURVEYS: usize = 4;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum CutError {
+pub(super) enum TruncationError {
     /// The topic is copied again.
     #[error(transparent)]
     Impossible(#[from] Obstacle),
@@ -49,13 +49,13 @@ pub(super) fn cuts(plan: &MirrorTopicChange, source_version: u64) -> Vec<LogCut>
 
 impl Resync<'_> {
     /// Turns the plan of a replacement into that of a truncation.
-    pub(super) async fn plan_cut(
+    pub(super) async fn plan_truncation(
         &self,
         topic: &TopicImage,
         cutover: Option<&MirroredTopicRecord>,
         plan: &MirrorTopicChange,
         source_starts: &SourceEnds,
-    ) -> Result<MirrorTopicChange, CutError> {
+    ) -> Result<MirrorTopicChange, TruncationError> {
         let state = &self.control.state;
         let cutover = cutover.ok_or(Obstacle::NoCutover)?;
         check_ends(&plan.ends, &cutover.ends)?;
@@ -64,7 +64,9 @@ impl Resync<'_> {
         }
         // Clients may have written between that cut and the cutover's ends.
         let record = self.view.image.mirrors().topic(topic.id);
-        if record.is_some_and(|it| it.cuts.all().iter().any(|cut| cut.source_version == cutover.version)) {
+        if record
+            .is_some_and(|it| it.truncations.all().iter().any(|cut| cut.source_version == cutover.version))
+        {
             return Err(Obstacle::Reopened.into());
         }
         let starts = source_starts.of_name(&topic.name)?;

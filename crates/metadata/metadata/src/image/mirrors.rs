@@ -9,7 +9,7 @@ use vltava_model::{MirrorState, Offset, PartitionIndex, TopicId};
 use vltava_proto::v1::{self, KeptConfig, MirrorRecord, MirroredTopicRecord, MissedOffsets};
 
 use super::convert::{identity, offset};
-use super::log_cuts::LogCuts;
+use super::log_truncations::LogTruncations;
 use crate::error::RecordError;
 
 /// A mirror's settings. [`MirrorRecord`] describes the fields.
@@ -52,7 +52,7 @@ pub struct MirroredTopic {
     pub time_ms: Option<i64>,
     pub created_ms: Option<i64>,
     pub version: u64,
-    pub cuts: LogCuts,
+    pub truncations: LogTruncations,
 }
 
 /// Offsets that the source deleted before they were copied. The end is exclusive.
@@ -242,7 +242,7 @@ impl MirroredTopic {
             reason: record.reason.clone(),
             ends: record.ends.iter().copied().map(offset).collect::<Result<_, _>>()?,
             is_failover: record.failover,
-            cuts: LogCuts::from_proto(&record.cuts)?,
+            truncations: LogTruncations::from_proto(&record.cuts)?,
             is_demoted: record.demoted,
             late_writes: record.late_writes.clone(),
             may_lack_tombstones: record.may_lack_tombstones,
@@ -263,7 +263,7 @@ impl MirroredTopic {
             reason: self.reason.clone(),
             ends: self.ends.iter().map(|end| end.get()).collect(),
             failover: self.is_failover,
-            cuts: self.cuts.to_proto(),
+            cuts: self.truncations.to_proto(),
             demoted: self.is_demoted,
             late_writes: self.late_writes.clone(),
             may_lack_tombstones: self.may_lack_tombstones,

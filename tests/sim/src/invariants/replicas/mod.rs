@@ -10,12 +10,12 @@ use vltava_broker_core::shard::handle::PartitionHandle;
 use vltava_broker_core::shard::shared::{PartitionShared, ReplicaRole};
 use vltava_broker_core::state::{BrokerState, Partitions as HostedPartitions};
 use vltava_load::end_query::EndQuery;
-use vltava_metadata::{Change, Delta, Image, LogCut, PartitionImage};
+use vltava_metadata::{Change, Delta, Image, LogTruncation, PartitionImage};
 use vltava_model::{LeaderEpoch, NodeId, Offset, TopicPartition};
 
 use super::partitions::Partitions;
 use super::reported_ends::{LeaderView, ReportedEnds};
-use super::{CheckResult, ClientWatermarks, DiskHealth, ProcessId, Violation, cuts};
+use super::{CheckResult, ClientWatermarks, DiskHealth, ProcessId, Violation, truncations};
 use crate::machine::{self, Machine};
 use crate::{replica_files, settings, zones};
 
@@ -132,7 +132,9 @@ impl Replicas {
     pub fn check_delta(&mut self, delta: &Delta) -> CheckResult {
         for (partition, change) in delta.partitions() {
             if let Change::Changed { before, after } = change {
-                if let Some(end) = LogCut::limit(cuts::of(delta.after(), *partition), before.leader_epoch) {
+                if let Some(end) =
+                    LogTruncation::limit(truncations::of(delta.after(), *partition), before.leader_epoch)
+                {
                     self.forget_from(*partition, end);
                 }
                 self.check_isr_joins(*partition, before, after)?;
@@ -198,15 +200,16 @@ impl Replicas {
                 if let Some(stored) = self.stored.get_mut(&(node, partition)) {
                     stored.process.start = 0;
                     // It may have reported more to its leader since the last check.
-                    let cut =
-                        cuts::of(newest, partition).iter().find(|cut| stored.view.log_end <= cut.offset);
-                    let durable =
-                        surviving_end(handle.shared()).min(cut.map_or(Offset::MAX, |cut| cut.offset));
+                    let truncation = truncations::of(newest, partition)
+                        .iter()
+                        .find(|truncation| stored.view.log_end <= truncation.offset);
+                    let durable = surviving_end(handle.shared())
+                        .min(truncation.map_or(Offset::MAX, |truncation| truncation.offset));
                     stored.view.durable_end = stored.view.durable_end.max(durable);
                 }
                 continue;
             };
-            let view = cuts::pending(newest, handle.shared()).map_or(view, |end| view.below(end));
+            let view = truncations::pending(newest, handle.shared()).map_or(view, |end| view.below(end));
             let before = self.stored.get(&(node, partition));
             if before == Some(&StoredReplica { process, view }) {
                 continue;

@@ -1,7 +1,6 @@
 //! The state that a shard leaves on disk at each moment, through power cuts. The tests drive the worker in
 //! place of its thread.
 
-mod cuts;
 mod follower_reads;
 mod forgotten_producers;
 mod full_disk;
@@ -13,13 +12,14 @@ mod relief;
 mod retention;
 mod swaps;
 mod transactions;
+mod truncations;
 mod watermarks;
 
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use vltava_commitlog::durability::{Journal, RecoveredBody};
 use vltava_commitlog::log::{Log, LogConfig, ScanMode};
-use vltava_metadata::{LogCut, PartitionImage};
+use vltava_metadata::{LogTruncation, PartitionImage};
 use vltava_model::batch::{Batch, BatchBuilder, Compression};
 use vltava_model::configs::{ClusterConfig, TopicConfig};
 use vltava_model::{BrokerEpoch, LeaderEpoch, Level, NodeId, PartitionEpoch, PartitionIndex, TopicId};
@@ -67,7 +67,7 @@ struct Follower {
     worker: Worker,
     config: TopicConfig,
     level: Level,
-    cuts: Vec<LogCut>,
+    truncations: Vec<LogTruncation>,
     /// The directory that the metadata name.
     recorded: Option<DirectoryId>,
     epoch: u32,
@@ -102,7 +102,7 @@ impl Follower {
             worker,
             config: TopicConfig { flush_messages, ..TopicConfig::default() },
             level: Level::HIGHEST,
-            cuts: Vec::new(),
+            truncations: Vec::new(),
             recorded: None,
             epoch: 0,
             shared: Arc::new(PartitionShared::new(partition(), "t".into(), Box::new(|_, _, _, _| ()))),
@@ -144,7 +144,7 @@ impl Follower {
         Assign {
             is_internal: false,
             tier: None,
-            cuts: self.cuts.clone(),
+            truncations: self.truncations.clone(),
             partition: shared.partition(),
             topic_name: "t".into(),
             image: Arc::new(image),

@@ -1,7 +1,7 @@
 //! Chooses where the copy of each partition ends.
 //!
 //! An application commits its progress after its results, so the results of all saved progress lie below the high
-//! watermarks that are read afterwards. Only records below the last stable offset can be copied, so the cut waits until
+//! watermarks that are read afterwards. Only records below the last stable offset can be copied, so the backup waits until
 //! that offset has passed the high watermark. Transactions that begin later do not delay it.
 
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::job::{REQUESTS_AT_ONCE, try_each};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(super) struct Cut<'a> {
+pub(super) struct EndOffsets<'a> {
     pub ends: Vec<PartitionEnd<'a>>,
     /// Names the transactions that did not end in time, if a partial backup is allowed.
     pub gap: Option<String>,
@@ -38,7 +38,7 @@ impl PartitionEnd<'_> {
     }
 }
 
-impl<'a> Cut<'a> {
+impl<'a> EndOffsets<'a> {
     pub async fn take(copies: &TopicCopies<'_>, leaders: &'a [Leader<'a>]) -> Result<Self, BackupError> {
         let job = copies.job;
         let unknown = leaders.iter().map(|leader| PartitionEnd {

@@ -1,9 +1,9 @@
 //! Truncates committed records where the metadata say so (ADR 43).
 //!
-//! Each replica does this by itself, before it leads or follows in the epoch of the cut. So replication never compares
-//! a log that was cut with one that was not, and a crash at any step only repeats the work.
+//! Each replica does this by itself, before it leads or follows in the epoch of the truncation. So replication never compares
+//! a log that was truncated with one that was not, and a crash at any step only repeats the work.
 
-use vltava_metadata::LogCut;
+use vltava_metadata::LogTruncation;
 use vltava_model::Offset;
 
 use super::Replica;
@@ -11,15 +11,15 @@ use crate::shard::convert::{local_log, settings};
 use crate::shard::turn::Turn;
 
 impl Replica {
-    pub(super) fn pending_cut(&self) -> Option<Offset> {
-        let limit = LogCut::limit(&self.assign.cuts, self.log.epochs().latest()?)?;
+    pub(super) fn pending_truncation(&self) -> Option<Offset> {
+        let limit = LogTruncation::limit(&self.assign.truncations, self.log.epochs().latest()?)?;
         // An empty log has nothing to remove, and no batch that proves its epoch after a crash.
         (limit.max(self.log.log_start()) < self.log.log_end()).then_some(limit)
     }
 
     /// Truncates a stopped replica, and then applies its assignment. It stays offline if that fails; after a full
     /// disk, a tick tries again.
-    pub(super) fn apply_cut(&mut self, turn: &mut Turn<'_>, to: Offset) {
+    pub(super) fn apply_truncation(&mut self, turn: &mut Turn<'_>, to: Offset) {
         if turn.state.directories.has_failed(self.directory) {
             return;
         }
@@ -34,11 +34,11 @@ impl Replica {
         self.truncate_log(turn, to, |replica, turn, end| match end {
             Err(error) => turn.handle_error_later(replica.partition, replica.directory, &error),
             Ok(_) if turn.state.directories.has_failed(replica.directory) => {}
-            Ok(_) => replica.restart_after_cut(turn),
+            Ok(_) => replica.restart_after_truncation(turn),
         });
     }
 
-    fn restart_after_cut(&mut self, turn: &mut Turn<'_>) {
+    fn restart_after_truncation(&mut self, turn: &mut Turn<'_>) {
         self.suspended_since = None;
         self.machine.restart(local_log(&self.log, self.log.log_start()), settings(&self.assign));
         // A partition without a leader stays idle, so no effect would publish that it is back.

@@ -6,8 +6,8 @@ fn committed(log_start: u64, end: u64) -> LeaderResponse {
     LeaderResponse::Watermark { high_watermark: Offset::new(end), log_start: Offset::new(log_start) }
 }
 
-/// A replica with five committed records. Its next assignment cuts it to two, as of epoch 3.
-fn before_cut() -> Follower {
+/// A replica with five committed records. Its next assignment truncates it to two, as of epoch 3.
+fn before_truncation() -> Follower {
     let mut replica = Follower::new(1);
     replica.config.segment_bytes = 100;
     replica.assign(1);
@@ -15,7 +15,7 @@ fn before_cut() -> Follower {
     replica.get(0..5, 1);
     replica.wait_until_durable(5);
     replica.respond(committed(0, 5));
-    replica.cuts = vec![LogCut {
+    replica.truncations = vec![LogTruncation {
         partition: partition().partition,
         offset: Offset::new(2),
         leader_epoch: LeaderEpoch::new(3),
@@ -25,8 +25,8 @@ fn before_cut() -> Follower {
 }
 
 #[test]
-fn a_cut_is_durable_and_spares_later_records() {
-    let mut follower = before_cut();
+fn a_truncation_is_durable_and_spares_later_records() {
+    let mut follower = before_truncation();
     follower.assign(3);
     assert_eq!(follower.shared.high_watermark(), Offset::new(2));
     assert_eq!(follower.after_power_cut().log_end(), Offset::new(2));
@@ -38,10 +38,10 @@ fn a_cut_is_durable_and_spares_later_records() {
 }
 
 #[test]
-fn a_replica_that_missed_a_cut_applies_it_before_it_leads() {
-    let before = before_cut();
+fn a_replica_that_missed_a_truncation_applies_it_before_it_leads() {
+    let before = before_truncation();
     let mut replica = Follower::on(before.survivor(CrashMode::Kill), state, 1);
-    replica.cuts.clone_from(&before.cuts);
+    replica.truncations.clone_from(&before.truncations);
     replica.assign_led_by(ME, vec![ME], 7);
     assert!(
         matches!(*replica.shared.role(), ReplicaRole::Leading { epoch_start, .. } if epoch_start.get() == 2)
@@ -50,8 +50,8 @@ fn a_replica_that_missed_a_cut_applies_it_before_it_leads() {
 }
 
 #[test]
-fn a_leader_stays_offline_until_there_is_space_for_its_cut() {
-    let mut replica = before_cut();
+fn a_leader_stays_offline_until_there_is_space_for_its_truncation() {
+    let mut replica = before_truncation();
     replica.fill();
     replica.assign_led_by(ME, vec![ME], 3);
     assert!(matches!(*replica.shared.role(), ReplicaRole::Offline));
@@ -62,8 +62,8 @@ fn a_leader_stays_offline_until_there_is_space_for_its_cut() {
 }
 
 #[test]
-fn a_replica_that_was_cleaned_beyond_a_cut_is_taken_out_of_service() {
-    let mut replica = before_cut();
+fn a_replica_that_was_cleaned_beyond_a_truncation_is_taken_out_of_service() {
+    let mut replica = before_truncation();
     replica.respond(committed(3, 5));
     replica.assign(3);
     assert!(matches!(*replica.shared.role(), ReplicaRole::Offline));
