@@ -32,7 +32,7 @@ jobs:
         with: { persist-credentials: false }
       - uses: actions/download-artifact@v7
         with: { name: dist, path: target/dist }
-      - run: deploy/publish "$GITHUB_REF_NAME" target/dist
+      - run: packaging/publish "$GITHUB_REF_NAME" target/dist
         env:
           GH_TOKEN: ${{ github.token }}
 
@@ -49,7 +49,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with: { persist-credentials: false }
-      - run: deploy/site/build
+      - run: packaging/site/build
       - uses: actions/upload-pages-artifact@v5
         with: { path: target/site/html }
       - uses: actions/deploy-pages@v5

@@ -1,4 +1,4 @@
-//! The data that each release stored, as `tests/releases/record` archived it.
+//! The data that each release stored, as `tests/upgrades/record` archived it.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -90,7 +90,7 @@ def keepalive() -> str:
 def old_leaders() -> str:
     """Clients use node 4, which has no replicas. The leaders and coordinators run the last release."""
     with ExitStack() as stack:
-        nodes = Nodes(stack, "old-leaders", output_of(ROOT / "tests/releases/binary"))
+        nodes = Nodes(stack, "old-leaders", output_of(ROOT / "tests/upgrades/binary"))
         # A first group creates the offsets topic while there are only old nodes.
         nodes.vltava("topics", "create", "first")
         nodes.vltava("consume", "first", "--group", "first", "--timeout-ms", "3000")

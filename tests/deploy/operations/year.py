@@ -35,8 +35,8 @@ from deployment import (
 from programs import ROOT, equal, soon
 from traffic import create_user, traffic
 
-OLD_BINARY = run(ROOT / "tests/releases/binary", "0.6.0")
-OLD_COMMIT = dict(map(str.split, (ROOT / "tests/releases/versions").read_text().splitlines()))["0.6.0"]
+OLD_BINARY = run(ROOT / "tests/upgrades/binary", "0.6.0")
+OLD_COMMIT = dict(map(str.split, (ROOT / "tests/upgrades/versions").read_text().splitlines()))["0.6.0"]
 
 
 def served_certificate(host: int) -> str:

@@ -1,4 +1,4 @@
-//! The size and speed of scheduled delivery. `.ci/release` runs these. By themselves, with `VLTAVA_BIN` set to a release binary:
+//! The size and speed of scheduled delivery. `.ci/all` runs these. By themselves, with `VLTAVA_BIN` set to a release binary:
 //! `cargo test --workspace --test scenarios -- --ignored --nocapture --test-threads 1 schedule_figures`.
 
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! The speed of searches. `.ci/release` runs this with a release binary.
+//! The speed of searches. `.ci/all` runs this with a release binary.
 
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};

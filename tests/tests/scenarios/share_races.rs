@@ -604,7 +604,7 @@ fn fetches_that_are_answered_keep_no_records_in_memory() {
     cluster.assert_healthy();
 }
 
-/// `.ci/release` runs it. By itself, with `VLTAVA_BIN` set to a release binary:
+/// `.ci/all` runs it. By itself, with `VLTAVA_BIN` set to a release binary:
 /// `cargo test --workspace --test scenarios -- --ignored --nocapture ten_thousand_share_groups`.
 #[test]
 #[ignore = "needs a release binary as VLTAVA_BIN"]

@@ -1,4 +1,4 @@
-//! A cluster's feature level, and the upgrade of data from below the lowest one. `tests/releases/finalize` tests nodes of two
+//! A cluster's feature level, and the upgrade of data from below the lowest one. `tests/upgrades/finalize` tests nodes of two
 //! releases.
 
 use std::fs;

@@ -1,6 +1,6 @@
 //! Early warnings come with their cause and go with it, and `vltava cluster watch` passes that on. Those of
 //! clocks and certificates are in `machine_warnings`, those of drained brokers, votes and spare replicas in
-//! `health`, that of dead letters in `dead_letters`, and that of an upgrade needs an earlier release: `tests/releases/finalize`.
+//! `health`, that of dead letters in `dead_letters`, and that of an upgrade needs an earlier release: `tests/upgrades/finalize`.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;

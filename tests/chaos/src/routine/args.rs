@@ -11,7 +11,7 @@ use crate::clients::Library;
 
 const EXAMPLES: &str = "\
 Examples:
-  cargo xtask chaos routine --from \"$(tests/releases/binary)\"
+  cargo xtask chaos routine --from \"$(tests/upgrades/binary)\"
   cargo xtask chaos routine --kafka --seed 7            the same round with Apache Kafka
   cargo xtask chaos routine --clients librdkafka --steps retention+move,expiry";
 

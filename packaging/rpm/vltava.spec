@@ -1,4 +1,4 @@
-# deploy/rpm/build defines the macros that begin with vltava_.
+# packaging/rpm/build defines the macros that begin with vltava_.
 
 # The package has the same binary as the tarball, so nothing may strip it.
 %global __os_install_post %{nil}

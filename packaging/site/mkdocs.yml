@@ -1,4 +1,4 @@
-# Used by deploy/site/build, which collects the pages first. hooks.py derives the navigation from docs/README.md.
+# Used by packaging/site/build, which collects the pages first. hooks.py derives the navigation from docs/README.md.
 site_name: Vltava
 site_description: The manual of Vltava, a Kafka-compatible replicated commit log
 docs_dir: ../../target/site/pages
