@@ -69,5 +69,5 @@ impl Fixture {
 }
 
 fn folder() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("releases")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("upgrades")
 }

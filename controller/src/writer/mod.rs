@@ -13,7 +13,7 @@ use prost::Message;
 use rand::RngExt;
 use tokio::sync::{mpsc, watch};
 use vltava_metadata::Image;
-use vltava_model::{ErrorCode, Level, MetadataOffset};
+use vltava_model::{Level, MetadataOffset};
 use vltava_proto::v1::{MetadataEntry, MetadataRecord};
 use vltava_raft_store::{Command, RaftVote, VoterId};
 

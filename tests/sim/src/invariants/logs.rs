@@ -193,7 +193,7 @@ impl Replica {
             .any(|(place, ours)| theirs.get(&place).is_some_and(|theirs| *theirs != ours))
     }
 
-    /// The committed batches from an offset on; the first is truncated there.
+    /// The committed batches from an offset on; the first is cut there.
     fn committed_from(&self, offset: Offset) -> Result<Vec<Batch>, Violation> {
         let is_wanted = |batch: &&Batch| {
             let end = batch.header().end_offset();

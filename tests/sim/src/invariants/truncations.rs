@@ -1,4 +1,4 @@
-//! The one case in which committed records may go: a mirror resync has truncation them off.
+//! The one case in which committed records may go: a mirror resync has truncated them.
 
 use vltava_broker_core::shard::shared::{PartitionShared, ReplicaRole};
 use vltava_metadata::{Image, LogTruncation};

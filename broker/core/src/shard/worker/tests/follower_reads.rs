@@ -29,7 +29,7 @@ fn image(isr: &[NodeId], peer_state: BrokerStatus) -> Arc<Image> {
             incarnation: IncarnationId::new(1),
             endpoints: vec![Endpoint {
                 listener: client.listener.into(),
-                replica: "broker.invalid".into(),
+                host: "broker.invalid".into(),
                 port: 1,
             }],
             rack: Some(client.rack.into()),
