@@ -73,7 +73,6 @@ pub mod error;
 mod leader_timeout;
 mod metadata_cache;
 mod metadata_selector;
-mod metadata_watcher;
 pub mod producer;
 pub mod security;
 mod streams;

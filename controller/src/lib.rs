@@ -3,7 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | [`decide`] | one pure function for each request: image in, records and response out |
-//! | [`placement`], [`reassignment`], [`elections`], [`liveness`] | pure parts of decisions |
+//! | [`placement`], [`reassignment`], [`elections`], [`election_rules`], [`liveness`] | pure parts of decisions |
 //! | [`queue`], `writer` | the single writer: proposes rounds of decisions, responds once they are applied |
 //! | `active_term` | state of the active controller, for one term |
 //! | `session`, `feed`, `feed_snapshot`, `clocks` | brokers: registration, heartbeats, committed metadata, wall clocks |
@@ -30,6 +30,7 @@ mod active_term;
 mod clocks;
 pub mod controller;
 pub mod decide;
+pub mod election_rules;
 pub mod elections;
 mod feed;
 mod feed_snapshot;

@@ -21,6 +21,8 @@ const OTHER_SOURCES: &[&str] = &[
     "broker/src",
     "server/src",
     "cli/commands/src",
+    "controller/src",
+    "client/src",
 ];
 
 /// The layers, lowest first. A module imports modules of its own layer and of lower ones. A submodule that is

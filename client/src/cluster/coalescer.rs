@@ -14,7 +14,7 @@ use vltava_model::locking::MutexExt;
 use vltava_proto::v1::{MetadataRequest, MetadataResponse, TopicMetadata};
 
 use super::Client;
-use super::lookup::fetch_metadata;
+use super::metadata_request::fetch_metadata;
 use crate::leader_timeout::{self, SLOW_RESPONSE};
 
 /// Topics per request, so that the response fits into one message.

@@ -9,6 +9,7 @@ use vltava_proto::v1::{MetadataRequest, MetadataResponse, TopicMetadata};
 
 use super::Client;
 use super::coalescer::RequestTarget;
+use super::metadata_request::{METADATA_TIMEOUT, fetch_metadata};
 use crate::backoff::Backoff;
 use crate::channel::with_address;
 use crate::error::ClientError;
@@ -19,36 +20,8 @@ use crate::topic_id_guard::TopicIdGuard;
 /// The request also goes to the next broker after this delay, or at once after a failure.
 const HEDGE_DELAY: Duration = Duration::from_millis(150);
 
-/// Timeout of a metadata request to one broker.
-const METADATA_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// How long a topic lookup waits for a broker with current metadata: long enough for a controller election.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
-
-pub(super) async fn fetch_metadata(
-    client: Client,
-    address: String,
-    request: MetadataRequest,
-) -> Result<MetadataResponse, ClientError> {
-    let mut log = client.secured_log(&address)?;
-    match tokio::time::timeout(METADATA_TIMEOUT, log.metadata(request)).await {
-        Ok(Ok(response)) => Ok(response.into_inner()),
-        Ok(Err(status)) => {
-            if let Some(refused) = client.security_error(&address, &status).await {
-                return Err(refused);
-            }
-            let detail = vltava_proto::status::detail_of(&status);
-            match vltava_proto::status::code_of(&detail) {
-                ErrorCode::BrokerNotAvailable => Err(detail.into()),
-                _ => Err(ClientError::new(
-                    ErrorCode::NetworkException,
-                    with_address(&address, status.message()),
-                )),
-            }
-        }
-        Err(_) => Err(ClientError::new(ErrorCode::RequestTimedOut, format!("{address} does not respond"))),
-    }
-}
 
 impl Client {
     /// Asks one server for its cluster's id and brokers, once, and without caching the response.

@@ -13,12 +13,12 @@ use vltava_model::{ErrorCode, NodeId, TopicId};
 use vltava_proto::v1::log_client::LogClient;
 use vltava_proto::v1::{MetadataResponse, TopicMetadata};
 
+use self::local_partitions::LocalPartitions;
+use self::metadata_watcher::{MetadataWatcher, TopicWatch, WatchedTopics};
 use crate::channel::{self, MAX_MESSAGE_BYTES, SecuredChannel};
 use crate::error::ClientError;
 use crate::leader_timeout;
 use crate::metadata_cache::{CachedTopic, MetadataCache};
-use crate::metadata_watcher::{MetadataWatcher, TopicWatch, WatchedTopics};
-use crate::producer::LocalPartitions;
 use crate::security::{self, Security};
 use crate::streams::{ConnectionPool, StreamSlot};
 use crate::topic_id_guard::TopicIdGuard;
@@ -26,7 +26,10 @@ use crate::waits::{Wait, WaitRegistry, Waiting};
 
 mod coalescer;
 mod leaders;
+mod local_partitions;
 mod lookup;
+mod metadata_request;
+pub(crate) mod metadata_watcher;
 mod silent_servers;
 
 use coalescer::RequestCoalescer;

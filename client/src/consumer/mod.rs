@@ -33,8 +33,8 @@ use vltava_proto::v1::TopicMetadata;
 
 use crate::backoff::Backoff;
 use crate::cluster::Client;
+use crate::cluster::metadata_watcher::TopicWatch;
 use crate::error::ClientError;
-use crate::metadata_watcher::TopicWatch;
 use crate::topic_id_guard::TopicIdGuard;
 use fetcher::{FetchResult, FetcherEvent};
 use group::Membership;

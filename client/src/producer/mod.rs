@@ -13,7 +13,6 @@
 mod accumulator;
 mod batch;
 mod batch_growth;
-mod local_partitions;
 mod options;
 mod partitioner;
 mod send_queue;
@@ -35,7 +34,6 @@ use crate::error::{Certainty, ClientError};
 use crate::metadata_cache::partition_of;
 use crate::topic_id_guard::TopicIdGuard;
 use accumulator::{Accumulator, AppendError, Completion};
-pub(crate) use local_partitions::LocalPartitions;
 pub use options::{Acks, ProducerOptions};
 pub use partitioner::{KeyHash, Partitioner, RackAware, Random, RoundRobin, Sticky};
 pub(crate) use transaction_context::TransactionContext;

@@ -18,7 +18,7 @@ use super::topic_rules::TopicRules;
 use super::{
     Decision, Refusal, View, dead_letter_rules, delivery_rules, rack_rules, takeover, tiering_rules,
 };
-use crate::elections::UncleanElection;
+use crate::election_rules::UncleanElection;
 
 /// The longest group id, in bytes: the longest string of Kafka's protocol.
 const MAX_GROUP_BYTES: usize = i16::MAX as usize;

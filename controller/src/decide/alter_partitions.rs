@@ -24,7 +24,7 @@ use vltava_proto::v1::{
 
 use super::topic_rules::TopicRules;
 use super::{Decision, Refusal, View, schema_topic_rules};
-use crate::elections::ElectionRules;
+use crate::election_rules::ElectionRules;
 
 /// Changes ISRs; each partition succeeds or fails by itself.
 ///

@@ -11,7 +11,7 @@ use vltava_proto::v1::{
 
 use super::topic_rules::TopicRules;
 use super::{Decision, Refusal, View};
-use crate::elections::{ElectionRules, UncleanElection};
+use crate::election_rules::{ElectionRules, UncleanElection};
 
 /// Elects leaders; each partition succeeds or fails by itself. A request for all partitions reports only
 /// those that need an election.

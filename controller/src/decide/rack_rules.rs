@@ -8,7 +8,7 @@ use vltava_model::{ErrorCode, NodeId};
 
 use super::topic_rules::TopicRules;
 use super::{Refusal, View};
-use crate::elections::ElectionRules;
+use crate::election_rules::ElectionRules;
 
 /// The racks that a manual assignment could use. One that leaves any of them out on purpose is pinned, so that
 /// self-healing does not spread it.

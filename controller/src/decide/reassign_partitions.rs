@@ -17,7 +17,7 @@ use vltava_proto::v1::{
 use super::create_topics::{check_brokers, only_directory};
 use super::topic_rules::TopicRules;
 use super::{Decision, Refusal, View, rack_rules};
-use crate::elections::ElectionRules;
+use crate::election_rules::ElectionRules;
 use crate::placement::CordonedBrokers;
 use crate::reassignment;
 

@@ -10,7 +10,7 @@ use vltava_proto::v1::{MetadataRecord, RecordStoreRequest, RecordStoreResponse};
 use super::record_manifest::read_tier;
 use super::topic_rules::TopicRules;
 use super::{Decision, Refusal, View, offset_after};
-use crate::elections::{ElectionRules, UncleanElection};
+use crate::election_rules::{ElectionRules, UncleanElection};
 
 /// Applies the whole request or nothing.
 ///

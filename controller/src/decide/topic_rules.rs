@@ -6,7 +6,7 @@ use vltava_model::configs::{ConfigError, TopicConfig};
 use vltava_model::racks::PreferredRacks;
 
 use super::View;
-use crate::elections::{ElectionRules, UncleanElection};
+use crate::election_rules::{ElectionRules, UncleanElection};
 
 /// Whether a crash may lose what a replica acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -13,7 +13,8 @@ use vltava_model::{BrokerEpoch, ErrorCode, NodeId, PartitionIndex};
 use vltava_proto::v1::NamedPartition;
 
 use super::Refusal;
-use crate::elections::{ElectionRules, PartitionChange};
+use crate::election_rules::ElectionRules;
+use crate::elections::PartitionChange;
 use crate::liveness::Liveness;
 
 /// Defaults from the config file, and limits of decisions.

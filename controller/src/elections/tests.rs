@@ -4,6 +4,7 @@
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
+use vltava_model::racks::PreferredRacks;
 use vltava_model::{LeaderEpoch, PartitionEpoch};
 
 use super::*;

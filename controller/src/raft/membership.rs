@@ -20,7 +20,7 @@ use vltava_raft_store::{VoterId, VoterNode};
 
 use super::local_node::LocalNode;
 use super::peers::Peers;
-use super::succession::{SuccessionInbox, VoteClaim};
+use super::vote_claims::{SuccessionInbox, VoteClaim};
 use super::{Metrics, Raft};
 use crate::decide::Refusal;
 use crate::decide::finalize_upgrade::ControllerLevels;

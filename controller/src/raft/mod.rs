@@ -16,6 +16,7 @@ pub(crate) mod observer;
 pub(crate) mod peers;
 pub(crate) mod reverts;
 pub(crate) mod succession;
+pub(crate) mod vote_claims;
 pub(crate) mod wire;
 
 use openraft::error::{Fatal, RaftError};

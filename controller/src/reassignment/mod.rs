@@ -20,7 +20,7 @@ use vltava_model::seeded::{SeededBug, seeded};
 use vltava_model::{DirectoryId, NodeId};
 use vltava_proto::v1::RepairKind;
 
-use crate::elections::ElectionRules;
+use crate::election_rules::ElectionRules;
 
 /// The partition with the replica set that it has while it moves to `target`. Its ISR and leader are
 /// unchanged; new replicas do not count until they have been in sync. `directory` gives the directory of a

@@ -28,7 +28,7 @@ use super::{refused, status_of};
 use crate::decide;
 use crate::raft::leadership::{LeaderState, Leadership};
 use crate::raft::membership::Members;
-use crate::raft::succession::VoteClaim;
+use crate::raft::vote_claims::VoteClaim;
 use crate::raft::{self, Raft};
 use crate::session::{OUTBOUND_CAPACITY, Sessions};
 

@@ -36,9 +36,9 @@ use self::session::{LeaderSession, SessionEvent, SessionId, partition_from_proto
 use super::{ConsumedRecord, deadline};
 use crate::backoff::Backoff;
 use crate::cluster::Client;
+use crate::cluster::metadata_watcher::TopicWatch;
 use crate::error::ClientError;
 use crate::metadata_cache::partition_of;
-use crate::metadata_watcher::TopicWatch;
 use crate::waits::Wait;
 
 /// How often the leaders are looked up without a reason: one that hangs says nothing.

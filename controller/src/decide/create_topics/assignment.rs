@@ -9,7 +9,7 @@ use vltava_model::{DirectoryId, ErrorCode, NodeId};
 use vltava_proto::v1::ReplicaAssignment;
 
 use crate::decide::{Refusal, View};
-use crate::elections::ElectionRules;
+use crate::election_rules::ElectionRules;
 use crate::placement::{Availability, Candidate, CordonedBrokers, Placement};
 
 /// A placement over all registered brokers, with their current load.

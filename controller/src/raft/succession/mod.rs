@@ -20,6 +20,7 @@ use self::plan::{
 };
 use super::addresses;
 use super::membership::{Members, has_caught_up, incoming_successor};
+use super::vote_claims::{CLAIMS_MAX, SuccessionInbox};
 use crate::active_term::ActiveTerm;
 use crate::decide::retire_voters::VoterRetirement;
 use crate::queue::{Queue, QueueError};
@@ -28,32 +29,6 @@ use crate::timing::Timing;
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const BUSY_INTERVAL: Duration = Duration::from_millis(250);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The most claims that are tracked at once.
-const CLAIMS_MAX: usize = 32;
-
-/// The request of a controller to follow the quorum.
-#[derive(Clone, Debug)]
-pub(crate) struct VoteClaim {
-    pub address: String,
-    /// Whether it has logged in, and an authorizer has allowed it to act as a node.
-    pub is_authenticated: bool,
-}
-
-/// What requests have revealed since the last round.
-#[derive(Debug, Default)]
-pub(super) struct SuccessionInbox {
-    claims: BTreeMap<VoterId, VoteClaim>,
-    /// Members that have called. An old directory may be live although its address leads to the new one.
-    pub callers: BTreeSet<VoterId>,
-}
-
-impl SuccessionInbox {
-    pub fn add_claim(&mut self, claimant: VoterId, claim: VoteClaim) {
-        if self.claims.len() < CLAIMS_MAX && claim.address.len() <= addresses::LENGTH_MAX {
-            self.claims.insert(claimant, claim);
-        }
-    }
-}
 
 /// Runs until it is dropped at the end of the term.
 pub(crate) async fn run(members: &Members, queue: &Queue, active_term: &ActiveTerm, timing: &Timing) {

@@ -10,8 +10,8 @@ use vltava_model::seeded::{SeededBug, seeded};
 use vltava_proto::v1::{Repair, RepairKind, RepairState, RetiredVoter};
 use vltava_raft_store::VoterId;
 
-use super::VoteClaim;
 use crate::decide::retire_voters::{VoterRetirement, retirement_of};
+use crate::raft::vote_claims::VoteClaim;
 
 /// A process repeats its claim every second, so a shorter silence proves nothing.
 const SILENCE_MIN: Duration = Duration::from_secs(2);

@@ -5,6 +5,7 @@ use vltava_model::configs::HealingMode;
 use super::plan::SuccessionObstacle as Obstacle;
 use super::*;
 use crate::decide::retire_voters::update;
+use crate::raft::vote_claims::VoteClaim;
 
 const ONE: VoterId = VoterId::new(1, 10);
 const TWO: VoterId = VoterId::new(2, 20);

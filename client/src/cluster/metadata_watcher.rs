@@ -15,9 +15,9 @@ use vltava_model::locking::MutexExt;
 use vltava_proto::v1::MetadataRequest;
 use vltava_proto::v1::log_client::LogClient;
 
+use super::{Client, ClientInner};
 use crate::backoff::Backoff;
 use crate::channel::SecuredChannel;
-use crate::cluster::{Client, ClientInner};
 use crate::security::Security;
 
 /// Short-lived clients need no watcher.

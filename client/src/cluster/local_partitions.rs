@@ -7,8 +7,8 @@ use vltava_model::locking::MutexExt;
 use vltava_model::{NodeId, PartitionIndex};
 use vltava_proto::v1::TopicMetadata;
 
-use crate::cluster::Client;
-use crate::metadata_watcher::TopicWatch;
+use super::Client;
+use super::metadata_watcher::TopicWatch;
 
 #[derive(Default)]
 pub(crate) struct LocalPartitions {
@@ -24,7 +24,7 @@ struct LocalTopic {
 }
 
 impl LocalPartitions {
-    pub(super) fn get(
+    pub(crate) fn get(
         &self,
         client: &Client,
         rack: &str,
