@@ -69,7 +69,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("broker/grpc", BELOW_LISTENERS),
     ("broker/gateway", &["broker-grpc"]),
     ("broker/registry", &["broker-grpc"]),
-    ("broker/tiering", &["broker-registry", "broker-grpc"]),
+    ("broker/tiering", &["broker-registry", "broker-grpc", "mirror"]),
     ("broker/mirroring", &["broker-tiering", "broker-registry", "broker-grpc", "mirror", "kafka-client"]),
     (
         "broker",

@@ -1,12 +1,12 @@
-//! Delays new transactions in the topics that a reversal is about to stop: see [`vltava_mirror::cutover::holds`].
+//! Delays new transactions in the topics that a reversal is about to stop: see [`vltava_coordinator::transactions::holds`].
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use vltava_broker_core::state::BrokerState;
 use vltava_coordinator::transactions::TransactionRecord;
+use vltava_coordinator::transactions::holds::{Holds, TopicState, awaited_topic, may_proceed};
 use vltava_metadata::Image;
-use vltava_mirror::cutover::holds::{Holds, TopicState, awaited_topic, may_proceed};
 use vltava_model::TopicId;
 use vltava_threads::lock;
 

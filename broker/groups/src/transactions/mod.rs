@@ -42,9 +42,9 @@ use arc_swap::ArcSwap;
 use tokio::sync::Semaphore;
 use vltava_broker_core::options::BrokerOptions;
 use vltava_broker_core::state::BrokerState;
+use vltava_coordinator::transactions::holds::Holds;
 use vltava_coordinator::transactions::{Settings, Transactions};
 use vltava_metadata::TopicImage;
-use vltava_mirror::cutover::holds::Holds;
 use vltava_model::Refusal;
 
 use self::connection_fence::ConnectionFence;

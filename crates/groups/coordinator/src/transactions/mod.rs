@@ -27,6 +27,7 @@
 //! | `transaction` | one transactional id: its producer and its current or last transaction |
 //! | `markers` | the markers that are still to be written |
 //! | `record` | what is stored, and descriptions for administrators |
+//! | [`holds`] | which transactions may proceed while a mirror's reversal stops their topics |
 //! | `request` | input and output |
 //!
 //! # Duties of the caller
@@ -42,6 +43,7 @@
 //! - It calls [`Transactions::tick`] at [`Transactions::next_tick`] or a little later.
 
 mod coordinator;
+pub mod holds;
 mod markers;
 mod record;
 mod request;

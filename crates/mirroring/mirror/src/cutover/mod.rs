@@ -5,7 +5,6 @@
 //! | [`obstacles`] | what blocks a planned cutover, and what any cutover warns about |
 //! | [`evidence`] | the problems that a topic's stored state shows |
 //! | [`catch_up`] | when the copy has caught up, and when the source is quiet |
-//! | [`holds`] | which transactions may proceed while a primary is being stopped |
 //! | [`stops`] | how a primary is stopped and reopened, without both clusters ever accepting writes |
 //! | [`abort_plan`] | which topics `reverse --abort` reopens |
 //! | [`return_mirror`] | the mirror by which a former primary follows |
@@ -13,7 +12,6 @@
 pub mod abort_plan;
 pub mod catch_up;
 pub mod evidence;
-pub mod holds;
 pub mod obstacles;
 pub mod return_mirror;
 pub mod stops;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use vltava_coordinator::transactions::{TransactionRecord, TransactionState};
+use crate::transactions::{TransactionRecord, TransactionState};
 
 /// A hold that is not renewed ends after this time, so that a command that dies leaves none behind.
 const LEASE_MS: i64 = 5_000;
@@ -86,9 +86,9 @@ pub fn awaited_topic(
 mod tests {
     use std::time::Duration;
 
-    use vltava_coordinator::OffsetKey;
-    use vltava_coordinator::transactions::TransactionState::{CompleteCommit, Ongoing, PrepareCommit};
-    use vltava_coordinator::transactions::{Producer, RetryState, Version};
+    use crate::OffsetKey;
+    use crate::transactions::TransactionState::{CompleteCommit, Ongoing, PrepareCommit};
+    use crate::transactions::{Producer, RetryState, Version};
     use vltava_model::{PartitionIndex, ProducerEpoch, ProducerId};
 
     use super::*;
