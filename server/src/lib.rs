@@ -12,6 +12,7 @@ mod listeners;
 mod metrics;
 mod mounts;
 mod node;
+mod open_listeners;
 mod options;
 mod reserved_port;
 mod schema_registry;

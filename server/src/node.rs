@@ -36,6 +36,7 @@ use super::disk_metrics::{self, DiskMetrics};
 use super::file_access::{self, ForbiddenFiles};
 use super::listeners::{HttpServer, open, open_with_loopback};
 use super::mounts::{self, MissingMounts};
+use super::open_listeners::OpenListeners;
 use super::reserved_port::ReservedPort;
 use super::security::{Security, SecurityError};
 use super::{diagnostics, metrics, options, schema_registry};
@@ -153,37 +154,11 @@ async fn start(
         tracing::warn!(node = %config.node_id, "{warning}");
     }
     // Listeners first, so that a port in use is reported before any file is opened.
-    let http = open_with_loopback(&mut config, &ListenerName::Http).await?;
-    let grpc = open_with_loopback(&mut config, &ListenerName::Grpc).await?;
-    let mut client_grpc = Vec::new();
-    for name in config.listeners.client_grpc().cloned().collect::<Vec<_>>() {
-        let opened = open(&mut config, &name).await?;
-        client_grpc.extend(opened.map(|listener| (name, listener)));
-    }
-    let mut kafka = Vec::new();
-    for name in config.listeners.kafka().cloned().collect::<Vec<_>>() {
-        match open(&mut config, &name).await {
-            Err(error) if !config.needs_kafka_port => {
-                tracing::warn!(node = %config.node_id, "starting without a Kafka listener: {error}");
-                config.listeners.remove(&name);
-                config.advertised.remove(&name);
-            }
-            opened => kafka.extend(opened?.map(ReservedPort::new).transpose()?.map(|port| (name, port))),
-        }
-    }
-    let registry = match open(&mut config, &ListenerName::SchemaRegistry).await {
-        Err(error) if !config.needs_registry_port => {
-            tracing::warn!(node = %config.node_id, "starting without a schema registry: {error}");
-            config.listeners.remove(&ListenerName::SchemaRegistry);
-            config.advertised.remove(&ListenerName::SchemaRegistry);
-            None
-        }
-        opened => opened?,
-    };
+    let OpenListeners { http, grpc, client_grpc, kafka, registry, control } =
+        OpenListeners::open::<StartError>(&mut config).await?;
     if let Some(bytes) = vltava_node::memory::limit() {
         vltava_schemas::limit_decoders(bytes);
     }
-    let control = open(&mut config, &ListenerName::Controller).await?;
     let health = Health::new();
     // Register all components before HTTP serves the health, so that the node is not ready before a slow one
     // is.
