@@ -1,6 +1,7 @@
 //! Development tasks, run as `cargo xtask <chore>`. A failed check prints each problem with its location and
 //! exits with 1.
 
+mod affected;
 mod cargo;
 mod dependencies;
 mod features;
@@ -31,6 +32,7 @@ cargo xtask <chore>
   deps     check the lock file's dependencies against the list of licences and sources
   check    all four, and that Cargo features are unified
   test     run the tests that `cargo test` omits: `ci`, `extended` or both; `--check` only checks that every test has a tier
+  affected read changed paths from standard input, and print the crates and scenarios that they can affect
   crash    crash and damage logs, and count what is lost; `cargo xtask crash --help`
   chaos    break a cluster of real processes and check what it promised; `cargo xtask chaos --help`
   mutants  put known bugs back in and check that the tests find them; `--list` names them
@@ -56,6 +58,7 @@ fn main() -> ExitCode {
         "instructions" => instructions::run(&root, &std::env::args().skip(2).collect::<Vec<_>>()),
         "soak" => soak::run(&root, std::env::args().skip(2)),
         "test" => test_tiers::run(&root, &std::env::args().skip(2).collect::<Vec<_>>()),
+        "affected" => affected::run(&root).err().into_iter().collect(),
         "docs" => write_docs(&root).err().into_iter().collect(),
         "crash" => vec![exec_tool(tools::binary(&root, &tools::profile(), "vltava-crash"))],
         "chaos" => match tools::library(&root, "vltava-chaos-clock") {

@@ -7,6 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+pub use table::Feature;
 use table::{RUNNABLE_TIERS, TABLE, Table, Test};
 
 use crate::test_program::TestProgram;
@@ -80,6 +81,16 @@ fn check_and_run(root: &Path, tiers: &[String], runner_options: &[String]) -> Re
         let others = scope.spawn(|| run_all(others));
         [run_all(scenarios), others.join().expect("running programs does not panic")].concat()
     }))
+}
+
+pub fn features(root: &Path) -> Result<Vec<Feature>, String> {
+    let features = Table::parse(&read(&root.join(TABLE))?)?.features;
+    match features.iter().flat_map(|feature| &feature.folders).find(|folder| !root.join(folder).exists()) {
+        Some(folder) => {
+            Err(format!("{TABLE}: a feature's folder {folder} does not exist: correct or remove it"))
+        }
+        None => Ok(features),
+    }
 }
 
 fn build_suites(root: &Path) -> Result<Vec<Suite>, String> {

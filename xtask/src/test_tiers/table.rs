@@ -43,23 +43,41 @@ impl Rule<'_> {
     }
 }
 
-pub struct Table<'a>(Vec<Rule<'a>>);
+/// The scenarios that a change to some folders can affect.
+pub struct Feature {
+    pub folders: Vec<String>,
+    pub scenarios: Vec<String>,
+}
+
+pub struct Table<'a> {
+    rules: Vec<Rule<'a>>,
+    pub features: Vec<Feature>,
+}
 
 impl<'a> Table<'a> {
     pub fn parse(text: &'a str) -> Result<Self, String> {
         let mut rules = Vec::new();
+        let mut features = Vec::new();
         for line in text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
             let words: Vec<&str> = line.split_whitespace().collect();
             let [tier, folder, _, ..] = words[..] else {
                 return Err(format!("{TABLE}: '{line}' is not TIER CRATE PREFIX..."));
             };
+            if tier == "feature" {
+                let folders = folder.split(',').map(str::to_owned).collect();
+                features.push(Feature {
+                    folders,
+                    scenarios: words[2..].iter().map(ToString::to_string).collect(),
+                });
+                continue;
+            }
             rules.extend(words[2..].iter().map(|word| Rule {
                 tier,
                 folder,
                 prefix: word.trim_end_matches('*'),
             }));
         }
-        Ok(Self(rules))
+        Ok(Self { rules, features })
     }
 
     /// `None` for a test of the default tier, or of none.
@@ -68,7 +86,7 @@ impl<'a> Table<'a> {
     }
 
     fn rule_of(&self, test: &Test) -> Option<&Rule<'a>> {
-        self.0.iter().filter(|rule| rule.matches(test)).max_by_key(|rule| rule.prefix.len())
+        self.rules.iter().filter(|rule| rule.matches(test)).max_by_key(|rule| rule.prefix.len())
     }
 
     /// Reports tests without a rule, rules without a test, and files that do not run the tests assigned to them.
@@ -78,8 +96,14 @@ impl<'a> Table<'a> {
         read: impl Fn(&str) -> Result<String, String>,
     ) -> Vec<String> {
         let mut problems = Vec::new();
-        let mut unused: BTreeSet<&Rule> = self.0.iter().collect();
-        for test in tests.filter(|test| !test.runs_by_default()) {
+        let mut unused: BTreeSet<&Rule> = self.rules.iter().collect();
+        let mut unused_filters: BTreeSet<&String> =
+            self.features.iter().flat_map(|it| &it.scenarios).collect();
+        for test in tests {
+            unused_filters.retain(|filter| test.folder != "tests" || !test.name.starts_with(*filter));
+            if test.runs_by_default() {
+                continue;
+            }
             if let Some(rule) = self.rule_of(test) {
                 unused.remove(rule);
             } else {
@@ -89,11 +113,17 @@ impl<'a> Table<'a> {
                 ));
             }
         }
+        problems.extend(
+            unused_filters
+                .iter()
+                .map(|it| format!("{TABLE}: a feature's '{it}' selects no scenario: correct or remove it")),
+        );
         for Rule { tier, folder, prefix } in unused {
             problems
                 .push(format!("{TABLE}: '{tier} {folder} {prefix}' selects no test: correct or remove it"));
         }
-        for Rule { tier, prefix, .. } in self.0.iter().filter(|rule| !RUNNABLE_TIERS.contains(&rule.tier)) {
+        for Rule { tier, prefix, .. } in self.rules.iter().filter(|rule| !RUNNABLE_TIERS.contains(&rule.tier))
+        {
             let filter = prefix.trim_end_matches("::").rsplit("::").next().unwrap_or(prefix);
             match read(tier) {
                 Ok(script) if script.contains(filter) => {}
@@ -138,6 +168,10 @@ mod tests {
         assert!(problems("script tests kills::", &tests).contains("kills::one belongs to no tier"));
         assert!(problems("script tests kills::", &tests).contains("does not mention it"));
         assert!(problems("ci tests kills:: gone::", &tests[..1]).contains("gone::' selects no test"));
+        assert!(
+            problems("ci tests kills::\nfeature a,b kills:: gone::", &tests[..1])
+                .starts_with(".ci/test-tiers: a feature's 'gone::'")
+        );
         assert!(Table::parse("ci tests").is_err());
     }
 }
