@@ -191,7 +191,16 @@ fn repeat(
         }
     }
     let counted = plan.repetitions as usize;
-    let mut take_turns = |all: &mut [Series]| all.iter_mut().map(&mut add_round).sum::<Fallible<Duration>>();
+    // The order is reversed each time, because the system that runs first uses a few percent more CPU.
+    let mut is_reversed = true;
+    let mut take_turns = |all: &mut [Series]| {
+        is_reversed = !is_reversed;
+        let mut order: Vec<_> = all.iter_mut().collect();
+        if is_reversed {
+            order.reverse();
+        }
+        order.into_iter().map(&mut add_round).sum::<Fallible<Duration>>()
+    };
     for _ in 0..counted {
         take_turns(all)?;
     }
@@ -231,14 +240,14 @@ mod tests {
 
     #[test]
     fn warming_up_takes_as_long_as_needed() {
-        assert_eq!(order(100, 0, 0), "KVKVKVKV");
-        assert_eq!(order(100, 2, 0), "KKKVKVKVKV");
-        assert_eq!(order(100, 0, 2), "KVKVKVKVKV");
+        assert_eq!(order(100, 0, 0), "KVKVVKKV");
+        assert_eq!(order(100, 2, 0), "KKKVKVVKKV");
+        assert_eq!(order(100, 0, 2), "KVKVVKKVVK");
     }
 
     #[test]
     fn warming_up_ends_at_its_limit() {
-        assert_eq!(order(5, 99, 99), "KKKKKVKVKVKV");
-        assert_eq!(order(0, 99, 99), "KVKVKV");
+        assert_eq!(order(5, 99, 99), "KKKKKVKVVKKV");
+        assert_eq!(order(0, 99, 99), "KVVKKV");
     }
 }
