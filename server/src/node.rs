@@ -34,10 +34,9 @@ use vltava_storage::{FilePool, RealStorage, Storage};
 use super::console_access::ConsoleAccess;
 use super::disk_metrics::{self, DiskMetrics};
 use super::file_access::{self, ForbiddenFiles};
-use super::listeners::{HttpServer, open, open_with_loopback};
+use super::listeners::{HttpServer, open};
 use super::mounts::{self, MissingMounts};
 use super::open_listeners::OpenListeners;
-use super::reserved_port::ReservedPort;
 use super::security::{Security, SecurityError};
 use super::{diagnostics, metrics, options, schema_registry};
 

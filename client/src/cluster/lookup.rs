@@ -9,9 +9,8 @@ use vltava_proto::v1::{MetadataRequest, MetadataResponse, TopicMetadata};
 
 use super::Client;
 use super::coalescer::RequestTarget;
-use super::metadata_request::{METADATA_TIMEOUT, fetch_metadata};
+use super::metadata_request::fetch_metadata;
 use crate::backoff::Backoff;
-use crate::channel::with_address;
 use crate::error::ClientError;
 use crate::leader_timeout::SLOW_RESPONSE;
 use crate::metadata_selector::MetadataSelector;

@@ -6,11 +6,11 @@ use vltava_model::ErrorCode;
 use vltava_proto::v1::{MetadataRequest, MetadataResponse};
 
 use super::Client;
-use crate::channel::{self, with_address};
+use crate::channel::with_address;
 use crate::error::ClientError;
 
 /// Timeout of a metadata request to one broker.
-pub(super) const METADATA_TIMEOUT: Duration = Duration::from_secs(3);
+const METADATA_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) async fn fetch_metadata(
     client: Client,

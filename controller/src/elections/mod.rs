@@ -40,7 +40,7 @@ use std::sync::Arc;
 
 use vltava_metadata::{DamagedReplica, LeaderRecovery, MissingDirectory, PartitionImage};
 use vltava_model::NodeId;
-use vltava_model::racks::{BrokerRacks, MinInsync, PreferredRacks};
+use vltava_model::racks::BrokerRacks;
 use vltava_model::seeded::{SeededBug, seeded};
 
 use crate::election_rules::{ElectionRules, UncleanElection};

@@ -18,7 +18,6 @@ use vltava_raft_store::{VoterId, VoterNode};
 use self::plan::{
     SuccessionInput, SuccessionObstacle, SuccessionStep, VoteClaimant, VoterSightings, VoterSuccession,
 };
-use super::addresses;
 use super::membership::{Members, has_caught_up, incoming_successor};
 use super::vote_claims::{CLAIMS_MAX, SuccessionInbox};
 use crate::active_term::ActiveTerm;
