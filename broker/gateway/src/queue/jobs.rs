@@ -12,7 +12,7 @@ use super::leader::SessionId;
 
 /// A record for which the worker has no room goes back after this time. A quick worker takes it before.
 const SURPLUS_TIME: Duration = Duration::from_millis(100);
-/// Of a record that waits to run alone. The worker then has enough of the lock left for its own first renewal.
+/// How often per lock duration the broker renews a record that waits to run alone, so that the worker has time for its first renewal.
 const RENEWALS_PER_LOCK: u32 = 4;
 
 /// Where a job is acknowledged.

@@ -17,7 +17,7 @@ const HEAD_START: Duration = Duration::from_millis(100);
 pub struct Turns {
     /// The sessions whose records were given back, in that order.
     owed: VecDeque<SessionId>,
-    /// Until when the first of them is asked alone.
+    /// Until this time, only the first owed session is asked for records.
     until: Option<Instant>,
 }
 

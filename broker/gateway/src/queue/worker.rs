@@ -278,7 +278,7 @@ impl Worker {
         }
     }
 
-    /// Tells the leaders how many records there is room for. Returns when that changes by itself.
+    /// Grants the leaders credit for as many records as there is room for. Returns the time at which that has to be repeated.
     fn ask(&mut self, now: Instant) -> Option<Instant> {
         let throttled_until = Some(self.throttled_until).filter(|until| *until > now);
         let room = if throttled_until.is_some() || self.memory.is_waiting() { 0 } else { self.jobs.room() };

@@ -108,7 +108,7 @@ fn retained_topics(state: &BrokerState, is_due: bool) -> BTreeMap<TopicId, Retai
             continue;
         }
         let config = state.topic_config(partition.topic);
-        // Of a topic that is only compacted, retention deletes nothing in any case.
+        // Retention deletes nothing from a topic that is only compacted, so it need not wait for groups there.
         if config.cleanup.delete && !config.retention_until_consumed.is_empty() {
             let of_topic = || RetainedTopic { config, partitions: Vec::new() };
             waiting.entry(partition.topic).or_insert_with(of_topic).partitions.push(*partition);

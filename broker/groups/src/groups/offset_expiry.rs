@@ -27,7 +27,7 @@ pub(super) struct OffsetExpiry {
     retention: Duration,
     /// When the coordinator started, by the cluster's time, which may have been corrected since.
     started_ms: i64,
-    /// Has at most one task.
+    /// The lookup of log start offsets, if one is running.
     lookup: JoinSet<LogStarts>,
 }
 

@@ -114,7 +114,7 @@ pub fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<Record>, Decode
             let fact = consumer_records::decode(key, value)?;
             return Ok(fact.map(|(group, fact)| Record::Consumer { group, fact }));
         }
-        // Without it, the group would begin anew, and skip or repeat records.
+        // An undecodable share state is an error: without it, the group would start over, and skip or repeat records.
         Err(unknown @ DecodeError::UnknownRecord(STATE_KEY | DEAD_LETTERS_KEY)) => {
             let (group, fact) = share_records::decode_state(key, value).ok_or(unknown)?;
             Record::Share { group, fact }

@@ -30,7 +30,7 @@ use super::consumer_records::{by_topic, encode_pair, partitions};
 pub const STATE_KEY: i16 = 1000;
 /// The record type of the dead letters that are done in one partition.
 pub const DEAD_LETTERS_KEY: i16 = 1001;
-/// Of both.
+/// The version of both record types.
 const STATE_VERSION: i16 = 0;
 
 /// A record's key and value; a missing value is a tombstone.

@@ -46,7 +46,7 @@ pub async fn heartbeat(
     response.await?
 }
 
-/// Has a group's coordinator, on any broker, hand over the state of a partition that this broker leads.
+/// Loads the state of a partition that this broker leads from the group's coordinator, which may be another broker.
 pub async fn load_state(
     groups: &GroupCoordinators,
     group: &GroupId,
@@ -80,7 +80,7 @@ pub async fn load_state(
     Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, message))
 }
 
-/// Has it store that state. Returns when every in-sync replica has it.
+/// Stores a partition's state at the group's coordinator. Returns when every in-sync replica has it.
 pub async fn store_state(
     groups: &GroupCoordinators,
     group: &GroupId,

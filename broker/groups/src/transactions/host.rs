@@ -35,7 +35,7 @@ pub struct TransactionHost {
     log: StateLog,
     settings: Arc<Settings>,
     started_at: Instant,
-    /// By the cluster's time, which may have been corrected since.
+    /// When the coordinator started, by the cluster's time, which may have been corrected since.
     started_ms: i64,
     waiting: PendingReplies<Producer>,
     announcements: BTreeMap<Token, Announcement>,

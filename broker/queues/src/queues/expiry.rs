@@ -4,7 +4,7 @@ use vltava_broker_core::clock::Clock;
 use vltava_model::batch::{NO_TIMESTAMP, Record};
 use vltava_model::configs::share::ShareConfig;
 
-/// In milliseconds. Other programs send it for their own ends, so one that is no number is ignored.
+/// A record's time to live, in milliseconds. Other programs use this header name too, so a value that is no number is ignored.
 const TTL_HEADER: &str = "ttl";
 
 #[derive(Clone, Copy)]

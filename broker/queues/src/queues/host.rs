@@ -202,7 +202,7 @@ async fn start_offset(state: &BrokerState, queue: &Queue) -> Result<Offset, Refu
     Ok(found.or(latest).expect("a log has an end"))
 }
 
-/// Up to where this log is the one that a state is about: an unclean election replaces records.
+/// The offset up to which this log still has the records that a stored state refers to. An unclean election replaces records.
 async fn valid_end(
     state: &BrokerState,
     queue: &Queue,

@@ -33,7 +33,7 @@ fn events(Summary { counters, .. }: &Summary) -> [(&'static str, u64); 7] {
 
 pub fn samples(queues: &Queues) -> Vec<Sample> {
     let (mut by_state, mut by_event) = (Vec::new(), Vec::new());
-    // So that the metric with more series stays within the limit.
+    // A queue has up to seven series in one metric, which must stay within the limit.
     for queue in queues.first(MAX_SERIES / 7) {
         let shared = queue.handle.shared();
         let Some(summary) = queue.summary() else { continue };

@@ -29,7 +29,7 @@ pub struct Queue {
     /// The leader epoch in which its state was last loaded.
     epoch: AtomicU32,
     pub config: ArcSwap<ShareConfig>,
-    /// Of the last read: tells how many bytes to read for a number of records.
+    /// The average of the last read, which sizes the next one.
     pub bytes_per_record: AtomicUsize,
     /// Why its dead letters can't be written, when that has lasted for a while.
     pub dead_letter_error: ArcSwapOption<Refusal>,
@@ -45,7 +45,7 @@ enum Phase {
     /// With the members that wait for it.
     Loading(BTreeSet<MemberId>),
     Serving(SharePartition),
-    /// The machine only tells which acknowledgements were stored.
+    /// The state machine is kept only to report which acknowledgements were stored.
     Closed(Refusal, Option<SharePartition>),
 }
 

@@ -302,13 +302,13 @@ impl ShareSession {
         (queues, errors)
     }
 
-    /// Has waiting and later fetches return at once, without records: the member would not get them.
+    /// Makes waiting and later fetches return at once without records, which the member would not receive.
     pub fn stop_fetching(&self) {
         self.may_fetch.store(false, Ordering::Release);
         self.fetching_stopped.notify_waiters();
     }
 
-    /// Has the fetch that waits, or else the next one, return at once: its limits or partitions are out of date.
+    /// Makes the waiting fetch, or else the next one, return at once, because its limits or partitions are outdated.
     pub fn interrupt(&self) {
         self.is_interrupted.store(true, Ordering::Release);
         self.fetching_stopped.notify_waiters();

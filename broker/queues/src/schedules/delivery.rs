@@ -55,7 +55,7 @@ enum Interruption {
     Hold(String),
     /// The state has to be loaded again.
     Restart(String),
-    /// The same, and the index's files are at fault.
+    /// The state has to be loaded again because of an error in the index's files.
     Index(IndexError),
 }
 
@@ -207,7 +207,7 @@ impl Leadership {
     async fn serve(&self) -> Result<Infallible, Interruption> {
         let (state, shared) = (self.state(), self.handle.shared());
         shared.set_replacements_from(Offset::ZERO);
-        // Until then, records that an earlier leader has indexed may not count as committed here.
+        // Until the high watermark reaches this epoch, records that an earlier leader has indexed may not count as committed here.
         let log = loop {
             let changed = shared.changed();
             match self.check()? {
@@ -463,7 +463,7 @@ impl Deliverer<'_> {
         maintain.into_iter().chain(save).min()
     }
 
-    /// Does what is due beside deliveries.
+    /// Maintains the index and saves the state, if either is due.
     async fn tend(&mut self) -> Result<(), Interruption> {
         if self.maintained_at.elapsed() >= MAINTENANCE_INTERVAL {
             if let Some(merge) = self.merge.take_if(|merge| merge.is_finished()) {

@@ -228,7 +228,7 @@ impl TierLeader {
         }
     }
 
-    /// Since when it has waited for its upload.
+    /// Since when a local segment has waited for its upload.
     fn since_ms(&self, unsaved: &SegmentSummary) -> i64 {
         let caught_up_ms = self.caught_up.filter(|(_, end)| *end <= unsaved.base).map(|(at_ms, _)| at_ms);
         unsaved.created_ms.max(caught_up_ms.unwrap_or(i64::MIN))

@@ -16,7 +16,7 @@ use vltava_remote_log::{RequestCounts, RequestKind};
 
 /// A shorter hold is no problem: an election causes one.
 const REPORTED_HOLD: Duration = Duration::from_secs(3);
-/// For so long a failed read is reported. Its client tries again before.
+/// How long a failed read is reported. Its client retries sooner, so a lasting failure stays visible.
 const REPORTED_READ_ERROR: Duration = Duration::from_secs(20);
 const PROBLEMS_MAX: usize = 100;
 const LABELS: &[&str] = &["topic", "partition"];

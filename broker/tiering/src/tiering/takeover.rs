@@ -107,7 +107,7 @@ async fn check_moved_store(replica: &TieredReplica, manifest: &Manifest) -> Resu
     incompleteness(&lost).map_or(Ok(()), |mismatch| Err(report(replica, None, mismatch)))
 }
 
-/// Returns once this broker's metadata have the manifest, or at once if the feature level is too low for that. Fails if
+/// Returns once this broker's metadata have the manifest, or at once if no store is recorded yet. Fails if
 /// the store's identity is in doubt.
 pub async fn record(replica: &TieredReplica, manifest: &Manifest) -> Result<(), TieringError> {
     let TieredReplica { state, remote, .. } = replica;

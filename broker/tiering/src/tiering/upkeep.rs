@@ -21,7 +21,7 @@ use super::identity;
 use super::replica::{Backoff, TieringError};
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3_600);
-/// For so long a topic's folder is emptied again: an upload may have been under way.
+/// How long a deleted topic's folder is emptied repeatedly, because an upload may have been in flight.
 const MARK_KEPT_MS: i64 = 24 * 3_600_000;
 
 async fn is_continued(

@@ -121,7 +121,7 @@ async fn resolve(state: &Arc<BrokerState>, search: &Search) -> Result<(Range<Off
     }
     let deleted = log_start.min(end).since(search.start);
     let mut start = search.start.max(log_start).min(end);
-    // The store's segments are passed over by this, and those of the disk batch by batch.
+    // A lookup by timestamp skips the older segments in the remote store. Local segments are skipped batch by batch, during the scan.
     if let Some(timestamps) =
         search.filter.batch_timestamps().filter(|_| remote::is_remote(handle.shared(), start))
     {

@@ -83,7 +83,7 @@ impl Replica {
         }
     }
 
-    /// Has the state machine assign a batch its offset, or wait for the original of a duplicate.
+    /// Steps the state machine, which assigns a new batch its offset, or waits until the original of a duplicate is committed.
     fn assign_offset(
         &mut self,
         turn: &mut Turn<'_>,

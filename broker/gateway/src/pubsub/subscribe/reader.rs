@@ -71,7 +71,7 @@ pub enum ReadOutput {
 
 pub struct ReaderEvent {
     pub partition: TopicPartition,
-    /// Tells the events of a stopped reader from those of its successor.
+    /// Distinguishes the events of a stopped reader from those of its successor.
     pub reader: tokio::task::Id,
     pub output: ReadOutput,
 }

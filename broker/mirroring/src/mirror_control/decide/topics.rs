@@ -122,7 +122,7 @@ impl<'a> TopicPlanner<'a> {
         let view = self.view;
         let local = view.topics.get(name);
         match local {
-            // Its fetcher fails the topic.
+            // The source's topic was recreated. The fetcher marks the copy as failed.
             Some(local) if !local.has_source(&source) => {
                 return Ok(TopicPlan::Copy { update: None, creation: None });
             }

@@ -66,7 +66,8 @@ async fn read(round: &Round<'_>, group: &Group) -> Result<Offsets, Refusal> {
         }
     }
     match round.source.group_offsets(group, true).await {
-        // So does one that assigns its own partitions. Its committed offsets are copied, but it is not quiet.
+        // A transactional application that assigns its own partitions has unstable offsets but no members. Its committed offsets
+        // are copied, but it is not quiet.
         Err(error)
             if round.kind == RoundKind::Periodic && error.code() == Some(ErrorCode::UnstableOffsetCommit) =>
         {

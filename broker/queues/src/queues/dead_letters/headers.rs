@@ -175,7 +175,7 @@ fn redriven_for(group: &GroupId, topic: &str) -> RecordHeader {
     RecordHeader::new(REDRIVEN_FOR, Some(format!("{group}@{topic}").into()))
 }
 
-/// Tells the records that were redriven for other groups than one, in one topic.
+/// Recognizes the records of one topic that were redriven for another group than `group`.
 pub struct RedrivenFilter<'a> {
     pub group: &'a GroupId,
     pub topic: &'a str,

@@ -15,7 +15,7 @@ use vltava_model::{ErrorCode, Offset, Refusal, TopicPartition};
 use vltava_proto::v1::{FetchRequest, IsolationLevel, RecordFormat};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Of one read, as stored.
+/// The size limit of one read, before decompression.
 const READ_BYTES: usize = 256 << 10;
 /// No further batch is decompressed after so many bytes.
 const DECOMPRESSED_BYTES: usize = 4 << 20;

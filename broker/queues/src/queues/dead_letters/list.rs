@@ -82,7 +82,7 @@ pub async fn list(
     Ok((found, page.next))
 }
 
-/// Those of the wanted letters that were written a second time. Only their writer's doubt tells them from the dead
+/// The wanted dead letters that are duplicates from a retried append. Only `may_be_repeated` distinguishes them from the dead
 /// letters of a record that has failed again after the group's offsets were reset.
 pub(super) async fn repeats(
     partition: &DeadLetterPartition,

@@ -61,7 +61,7 @@ impl<'a> Originals<'a> {
             return Ok(Ok(copy.clone()));
         }
         let Some(topic) = self.topic_of(&letter.source) else { return Ok(Err(deleted(&letter.source))) };
-        // Whoever may write to the dead-letter topic can name any record.
+        // Any producer to the dead-letter topic can name any record, so the caller needs its own permission to read that record.
         if let Err(refusal) = authorise(self.caller, Operation::Read, &Resource::Topic(&topic.name)) {
             let message = format!("{} may not read topic '{}'", self.caller.principal, letter.source.topic);
             return Ok(Err(Refusal { message, ..refusal }));

@@ -21,7 +21,7 @@ pub struct DeadLetterPartition {
 /// The group's dead letters in a part of the partition.
 pub struct LetterPage {
     pub letters: Vec<Letter>,
-    /// Where the part ends: above its beginning.
+    /// The first offset of the next page, which is always above that of this one.
     pub next: Offset,
     pub log_start: Offset,
     /// How much was read for it.

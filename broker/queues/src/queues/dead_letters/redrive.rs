@@ -28,9 +28,9 @@ pub type Results = BTreeMap<Offset, Result<(), Refusal>>;
 
 /// The first dead letters of a request.
 struct NamedLetters {
-    /// Those that are not done.
+    /// The dead letters that are still open.
     letters: Vec<Letter>,
-    /// Of the other offsets.
+    /// The results for the other requested offsets.
     results: Results,
     /// Offsets without a dead letter of the group, which join the ranges of these.
     empty: Vec<Range<Offset>>,

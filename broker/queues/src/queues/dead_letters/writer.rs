@@ -31,7 +31,7 @@ const REPORTED_BACKOFF: Duration = Duration::from_secs(3);
 /// Returns when the queue is closed.
 pub async fn run(state: &Arc<BrokerState>, queue: &Queue) -> Refusal {
     let mut backoff = RETRY_BACKOFF;
-    // Those that were sent without a result. The window bounds them.
+    // The dead letters whose append has an unknown outcome. The share partition's window bounds their number.
     let mut in_doubt = BTreeSet::new();
     loop {
         let changed = queue.changed();
@@ -67,7 +67,7 @@ pub async fn run(state: &Arc<BrokerState>, queue: &Queue) -> Refusal {
                     let partition = queue.handle.shared().name();
                     tracing::warn!(group = %queue.group, partition, %refusal, "dead letters can't be written: the group stops when they fill its window{left_out}");
                 }
-                // Not at once: an election is no reason for a warning.
+                // The first failures are not reported, because every leader election causes some.
                 if delay >= REPORTED_BACKOFF {
                     queue.dead_letter_error.store(Some(Arc::new(refusal)));
                 }

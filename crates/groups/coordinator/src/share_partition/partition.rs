@@ -135,7 +135,7 @@ impl SharePartition {
         !self.is_stored(self.version)
     }
 
-    /// Has the state stored again, by which the caller learns whether it is still its own to store.
+    /// Marks the state as changed, so that it is stored again. The coordinator refuses that if another leader has taken over.
     pub fn store_again(&mut self) {
         self.version.0 += 1;
     }
