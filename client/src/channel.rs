@@ -31,7 +31,7 @@ const KEEPALIVE: Duration = Duration::from_secs(5);
 
 /// Added to errors about an advertised address. Behind a tunnel or a published port, such an address is often
 /// reachable only from the brokers' own network.
-pub(crate) const ADVERTISED: &str = ", which a broker's `advertised.listeners` names";
+pub(crate) const ADVERTISED: &str = ", which a broker's `advertised.listeners` names (have the brokers advertise addresses that this client can reach)";
 
 /// Prefixes an error message with the address, unless it contains it.
 pub(crate) fn with_address(address: &str, message: &str) -> String {

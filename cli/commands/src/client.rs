@@ -27,10 +27,6 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 const LOGIN_HINT: &str =
     "\n  see --command-config (or VLTAVA_COMMAND_CONFIG): `vltava --help` shows such a file";
 
-/// For a broker that responds at one address and advertises another one, which can't be reached.
-const ADVERTISED_HINT: &str = "\n  a client asks one broker, then connects to the addresses that all of them advertise: have them advertise one that \
-                          is reached from here\n  (docs/operating/networking.md), or run this where they are reached";
-
 pub fn connect(context: &Context) -> CliResult<Client> {
     let request_timeout = context.timeout.map_or(REQUEST_TIMEOUT, |timeout| timeout.min(REQUEST_TIMEOUT));
     let options = ClientOptions { servers: context.servers.clone(), request_timeout };
@@ -128,10 +124,6 @@ pub fn check_is_current(controller_id: Option<u32>) -> CliResult {
 impl From<ClientError> for CliError {
     fn from(error: ClientError) -> Self {
         let hint = match error.code() {
-            // First, since this text may also be the reason of a timeout.
-            _ if error.detail().is_none() && error.message().contains("`advertised.listeners`") => {
-                ADVERTISED_HINT
-            }
             ErrorCode::NetworkException => {
                 "\n  is the cluster running, and is --server (or VLTAVA_SERVER) the address of a GRPC or Kafka listener?"
             }
@@ -175,12 +167,6 @@ mod tests {
         let error = CliError::from(ClientError::new(ErrorCode::NetworkException, "cannot reach h:1"));
         assert_eq!(error.failure(), Failure::Unavailable);
         assert!(error.to_string().contains("VLTAVA_SERVER"), "{error}");
-        let message = "cannot connect to b:1, which a broker's `advertised.listeners` names: refused";
-        let advertised = CliError::from(ClientError::new(ErrorCode::NetworkException, message)).to_string();
-        assert!(
-            advertised.contains("docs/operating/networking.md") && !advertised.contains("VLTAVA_SERVER"),
-            "{advertised}"
-        );
         let login = CliError::from(ClientError::new(ErrorCode::SaslAuthenticationFailed, "wrong password"));
         assert!(login.to_string().contains("--command-config"), "{login}");
         let unknown = resource_error(&status::detail(ErrorCode::UnknownTopicOrPartition, "no topic `x`"));

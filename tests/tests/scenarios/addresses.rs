@@ -54,7 +54,7 @@ fn an_unreachable_advertised_address_is_reported_with_advice() {
     let ran = cluster.cli_with(&["--timeout", "4s", "produce", "t"], b"one\n");
     assert_eq!(ran.code, Some(5), "{}", ran.err);
     let closed = format!("127.0.0.1:{closed}");
-    for words in [&closed, "`advertised.listeners`", "have them advertise one that is reached from here"] {
+    for words in [&closed, "`advertised.listeners`", "advertise addresses that this client can reach"] {
         assert!(ran.err.contains(words), "{words}: {}", ran.err);
     }
     cluster.assert_healthy();
