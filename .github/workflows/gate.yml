@@ -15,7 +15,7 @@ jobs:
     runs-on: ubuntu-24.04
     # The fault tests need namespaces, FUSE and IPv6 on loopback.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
     steps:
       # The upgrade tests build earlier releases from their commits.

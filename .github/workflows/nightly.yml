@@ -19,7 +19,7 @@ jobs:
             command: cargo xtask soak --minutes 120
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
     env:
       VLTAVA_NO_SKIPS: "1"
@@ -31,7 +31,7 @@ jobs:
 
   binary:
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     outputs:
       parts: ${{ steps.list.outputs.parts }}
     steps:
@@ -54,7 +54,7 @@ jobs:
         part: ${{ fromJSON(needs.binary.outputs.parts) }}
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
     env:
       VLTAVA_BIN: target/nightly/vltava

@@ -11,14 +11,6 @@ use vltava_threads::set_idle_hook;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-// From the C library of `mimalloc`.
-unsafe extern "C" {
-    /// Returns unused pages of the calling thread to the allocator, and then free pages of all threads to the
-    /// system. `force` includes pages that were full at the last call, and pages that were freed less than a
-    /// second ago.
-    fn mi_collect(force: bool);
-}
-
 /// How often free pages of the allocator are returned to the system.
 const PURGE_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -39,6 +31,6 @@ pub fn start_purging() -> io::Result<()> {
 }
 
 fn purge() {
-    // SAFETY: any thread may call it at any time.
-    unsafe { mi_collect(true) };
+    // Forced, so that it includes pages that were full at the last call, and pages that were freed less than a second ago.
+    mimalloc::collect(true);
 }

@@ -60,7 +60,7 @@ impl RequestBudget {
     pub fn take(&self) -> bool {
         let take = |left: u64| left.checked_sub(1);
         Instant::now() < self.until
-            && self.requests.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+            && self.requests.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 }
 

@@ -68,7 +68,7 @@ The mirror rows copy from one Kafka node into three Vltava replicas, with Vltava
 with MirrorMaker 2, which is tuned: 3 tasks, fetches of 8 MiB, an idempotent producer with five
 requests in flight and batches of 256 KiB, and group offsets every 5 s.
 
-Needs a JDK of Java 17 or later, Maven, a C++ compiler, Perl, 8 GB of memory, 10 GB of disk, and a
+Needs a JDK of Java 25 or later, Maven, a C++ compiler, Perl, 8 GB of memory, 10 GB of disk, and a
 machine that does nothing else. The cache-lag rows need root, to limit the memory of the nodes.
 
 Examples, in the project's folder:
@@ -198,7 +198,7 @@ fn run(args: Args) -> Fallible<()> {
     let baseline = args.baseline.map(|vltava| Site { vltava, ..site.clone() }.without_deleted_topics());
     let site = site.without_deleted_topics();
     raise_open_files()?;
-    let kafka = Some(&site).filter(|_| !args.without_kafka);
+    let kafka = (!args.without_kafka).then_some(&site);
     let contenders = Contenders { kafka, vltava: &site, baseline: baseline.as_ref() };
     let mut results = Results::resume(args.json.as_deref(), conditions(&contenders, &plan)?)?;
     results.conditions.iter().for_each(|(name, value)| println!("{name}: {value}"));

@@ -72,7 +72,7 @@ fn signal_error(error: io::Error) -> CliError {
     CliError::failed(format!("signals cannot be handled: {error}"))
 }
 
-async fn start(configs: Vec<Config>, fatal: FatalHandler) -> Result<Vec<NodeHandle>, StartError> {
+async fn start(configs: Vec<Config>, fatal: FatalHandler) -> Result<Vec<NodeHandle>, Box<StartError>> {
     let connections_max = configs.iter().map(|config| config.limits.connections_max).min().unwrap_or(0);
     let descriptors = Descriptors::share(limits::raise_open_files(), configs.len(), connections_max);
     let mut nodes = Vec::new();
@@ -85,7 +85,7 @@ async fn start(configs: Vec<Config>, fatal: FatalHandler) -> Result<Vec<NodeHand
             Ok(node) => nodes.push(node),
             Err(error) => {
                 stop(nodes).await;
-                return Err(error);
+                return Err(error.into());
             }
         }
     }
@@ -106,7 +106,7 @@ async fn serve(args: &DevArgs, configs: Vec<Config>) -> CliResult {
     let shutdown = Shutdown::new();
     shutdown.on_signals().map_err(signal_error)?;
     let begun = Instant::now();
-    let nodes = start(configs, FatalHandler::process()).await.map_err(|error| start_error(error, args))?;
+    let nodes = start(configs, FatalHandler::process()).await.map_err(|error| start_error(*error, args))?;
     output::write_out(introduction(args, &nodes).as_bytes())?;
     tokio::select! {
         prepared = prepare(&nodes, &args.topics) => {

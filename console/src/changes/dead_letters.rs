@@ -132,7 +132,7 @@ async fn preview(change: &Change<'_>, request: &DeadLetterRequest) -> Result<Rep
         topics.extend(letters.into_iter().map(|letter| letter.source_topic));
         topics = topics.into_iter().take(NAMES_MAX).collect();
     }
-    progress.selected = Some(count).filter(|_| scan.offsets_left() == 0);
+    progress.selected = (scan.offsets_left() == 0).then_some(count);
     if progress.selected == Some(0) {
         return Err(ApiError::InvalidRequest("No dead letter is selected.".into()));
     }

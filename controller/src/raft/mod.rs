@@ -48,6 +48,7 @@ pub(crate) async fn log_status(raft: Raft) -> Option<LogStatus> {
 ///
 /// # Errors
 /// Raft has stopped.
+#[expect(clippy::result_large_err, reason = "openraft's errors are large")]
 pub(crate) async fn last_log(raft: &Raft) -> Result<Option<Position>, Fatal<VoterId>> {
     // An uninitialised Raft would accept that vote.
     if !raft.is_initialized().await? {

@@ -252,6 +252,7 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
 
 /// Makes a snapshot durable outside the runtime's workers, and returns its data. Waits for space on a full
 /// disk.
+#[expect(clippy::result_large_err, reason = "openraft's errors are large")]
 async fn save(
     snapshots: Arc<SnapshotStore>,
     meta: RaftSnapshotMeta,

@@ -96,6 +96,7 @@ impl LogStore {
         Self { restarted: Some(voter), ..self }
     }
 
+    #[expect(clippy::result_large_err, reason = "openraft's errors are large")]
     async fn call<T>(
         &self,
         operation: Operation,
@@ -109,6 +110,7 @@ impl LogStore {
         }
     }
 
+    #[expect(clippy::result_large_err, reason = "openraft's errors are large")]
     async fn send(&self, request: Request, operation: Operation) -> Result<(), RaftStorageError> {
         self.requests.send(request).await.map_err(|_| self.thread_gone(operation))
     }
@@ -119,6 +121,7 @@ impl LogStore {
         operation.error(&LogError::Failed(why.into()))
     }
 
+    #[expect(clippy::result_large_err, reason = "openraft's errors are large")]
     async fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<RaftEntry>, RaftStorageError> {
         // Read the tail first: an entry leaves it only once it is in the log.
         let (before, newest) = self.tail().read(range, max_bytes);
@@ -151,6 +154,7 @@ impl LogStore {
     /// Waits until a durable snapshot covers `upto`: openraft may purge while the snapshot is still being
     /// installed, and a crash in between would leave neither. The timeout is paused while a snapshot waits
     /// for disk space.
+    #[expect(clippy::result_large_err, reason = "openraft's errors are large")]
     async fn wait_for_snapshot(&mut self, upto: RaftLogId) -> Result<(), RaftStorageError> {
         let mut remaining = PURGE_TIMEOUT;
         while !remaining.is_zero() {

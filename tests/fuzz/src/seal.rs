@@ -76,7 +76,7 @@ fn check(bytes: &mut [u8], seed: u32, log: Option<&Vec<u8>>) {
         trailing_crc(note, seed);
     }
     let Some(entries) = bytes.get_mut(HEADER + NOTE..) else { return };
-    for (ordinal, entry) in (0u32..).zip(entries.chunks_exact_mut(ENTRY)) {
+    for (ordinal, entry) in (0u32..).zip(entries.as_chunks_mut::<ENTRY>().0) {
         let position = u32::from_be_bytes([entry[4], entry[5], entry[6], entry[7]]) as usize;
         let batch = log.and_then(|log| log.get(position..)).filter(|batch| batch.len() >= BATCH_COVERED);
         if let Some(batch) = batch {

@@ -143,14 +143,14 @@ fn list_as_segments(folder: &Path, count: u64) {
         segment
     };
     let bases: Vec<u64> = (0..count).map(|number| number * offsets).collect();
-    let pages = bases.chunks_exact(256);
-    let rest: Value = pages.remainder().iter().map(segment).collect();
-    let write_page = |bases: &[u64]| {
+    let (pages, rest) = bases.as_chunks::<256>();
+    let rest: Value = rest.iter().map(segment).collect();
+    let write_page = |bases: &[u64; 256]| {
         let page = json!({"format": 1, "segments": bases.iter().map(segment).collect::<Value>()});
         write_checked(&folder.join(format!("data/{}.json", name(bases[0]))), &page);
         name(bases[0])
     };
-    manifest["pages"] = pages.map(write_page).collect();
+    manifest["pages"] = pages.iter().map(write_page).collect();
     manifest["segments"] = rest;
     let number = manifest["number"].as_u64().expect("it has one") + 1;
     manifest["number"] = number.into();

@@ -250,8 +250,7 @@ fn what_the_search_leaves_out_would_not_be_in_the_result() {
             rows(records.iter().map(|(key, value)| (*key, value.as_str())).chain([("ab", "ab"), ("2", "")]));
         // Clocks go back.
         rows.iter_mut().for_each(|row| {
-            row.timestamp_ms =
-                Some(FIRST_MS + random.random_range(0..5) * DAY_MS).filter(|_| random.random_bool(0.9))
+            row.timestamp_ms = random.random_bool(0.9).then(|| FIRST_MS + random.random_range(0..5) * DAY_MS)
         });
         let mut condition = |_| {
             let column =

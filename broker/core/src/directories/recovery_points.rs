@@ -85,7 +85,7 @@ impl RecoveryPoints {
                 (Vec::new(), CheckpointSource::Lost)
             }
         };
-        Self { known: payload.chunks_exact(POINT_BYTES).filter_map(decode).collect(), source }
+        Self { known: payload.as_chunks().0.iter().filter_map(decode).collect(), source }
     }
 
     /// For a damaged directory, where it is unknown what was synced.
@@ -114,7 +114,7 @@ impl RecoveryPoints {
     }
 }
 
-fn decode(bytes: &[u8]) -> Option<(TopicPartition, Offset)> {
+fn decode(bytes: &[u8; POINT_BYTES]) -> Option<(TopicPartition, Offset)> {
     let topic = TopicId::from_slice(bytes.get(..16)?)?;
     let partition = u32::from_be_bytes(bytes.get(16..20)?.try_into().ok()?);
     let offset = u64::from_be_bytes(bytes.get(20..28)?.try_into().ok()?);

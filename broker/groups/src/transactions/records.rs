@@ -54,7 +54,7 @@ fn value(record: &TransactionRecord) -> TransactionLogValue {
         producer_epoch: record.producer.epoch.get() as i16,
         transaction_timeout_ms: i32::try_from(record.timeout.as_millis()).unwrap_or(i32::MAX),
         transaction_status: record.state.number(),
-        transaction_partitions: Some(partitions.collect()).filter(|_| !has_none),
+        transaction_partitions: (!has_none).then(|| partitions.collect()),
         transaction_last_update_timestamp_ms: record.updated_ms,
         transaction_start_timestamp_ms: record.started_ms.unwrap_or(-1),
         client_transaction_version: match record.version {

@@ -13,7 +13,7 @@ pub struct Downloads(Vec<Position>);
 
 pub struct DownloadError {
     pub partition: TopicPartition,
-    pub refusal: Refusal,
+    pub refusal: Box<Refusal>,
 }
 
 impl Downloads {
@@ -47,7 +47,7 @@ impl Downloads {
         match select_all(reads).await {
             // An offset is out of range after retention has deleted it, and the queue then moves on by itself.
             (Err(refusal), index, _) if refusal.code != ErrorCode::OffsetOutOfRange => {
-                Err(DownloadError { partition: self.0[index].handle.partition(), refusal })
+                Err(DownloadError { partition: self.0[index].handle.partition(), refusal: Box::new(refusal) })
             }
             _ => Ok(()),
         }

@@ -217,7 +217,7 @@ impl ShareSession {
                 () = any => {}
                 downloaded = downloads.wait_for_one(state) => {
                     if let Err(DownloadError { partition, refusal }) = downloaded {
-                        return vec![(partition, Err(refusal))];
+                        return vec![(partition, Err(*refusal))];
                     }
                 }
                 () = tokio::time::sleep_until(deadline) => {

@@ -135,7 +135,7 @@ fn render(status: &MirrorStatus, with_partitions: bool) -> String {
 
 /// A promoted topic has no lag, rather than an unknown one.
 fn unless_promoted(topic: &TopicStatus, text: String) -> String {
-    or_dash(Some(text).filter(|_| topic.state != MirrorState::Promoted.name()))
+    or_dash((topic.state != MirrorState::Promoted.name()).then_some(text))
 }
 
 fn topic_table(topics: &[TopicStatus]) -> String {

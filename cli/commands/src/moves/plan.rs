@@ -233,7 +233,7 @@ impl Plan {
         text.push('\n');
         let mut rows = Rows::new(&["topic", "partition", "replicas", "to copy"]);
         for partition in self.partitions.iter().take(ROWS_MAX) {
-            let bytes = Some(partition.bytes_to_copy).filter(|_| partition.new_replicas().next().is_some());
+            let bytes = partition.new_replicas().next().map(|_| partition.bytes_to_copy);
             rows.add([
                 one_line(&partition.topic),
                 partition.partition.to_string(),

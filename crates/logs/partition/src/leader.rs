@@ -357,7 +357,7 @@ impl Leader {
                 ]
             })
             .flatten()
-            .chain(Some(self.stall.next_check(stall)).filter(|_| offsets.high_watermark < log_end))
+            .chain((offsets.high_watermark < log_end).then(|| self.stall.next_check(stall)))
             .filter(is_unhandled);
         let backoff = Some(self.isr.backoff_until()).filter(is_unhandled);
         let change = self.isr.next_tick(settings.proposal_timeout);

@@ -16,7 +16,7 @@ pub(crate) struct RepairCause {
 impl RepairCause {
     /// The cause of moving a replica off `node`. Rack spread and rebalancing concern the whole cluster.
     pub fn new(kind: RepairKind, node: NodeId) -> Self {
-        Self { kind, node: Some(node).filter(|_| urgency(kind) < RepairKind::RackSpread) }
+        Self { kind, node: (urgency(kind) < RepairKind::RackSpread).then_some(node) }
     }
 }
 

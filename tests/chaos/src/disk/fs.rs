@@ -4,9 +4,10 @@ use std::ffi::OsStr;
 use std::time::{Duration, Instant, SystemTime};
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
-    LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
-    ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
+    LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr,
+    WriteFlags,
 };
 
 use super::file::BLOCK;
@@ -63,11 +64,6 @@ fn attributes(tree: &Tree, ino: Ino) -> Result<FileAttr, TreeError> {
         blksize: BLOCK as u32,
         flags: 0,
     })
-}
-
-fn mode(mode: u32) -> u16 {
-    // The lowest twelve bits are permissions.
-    (mode & 0o7777) as u16
 }
 
 impl LossyFs {
@@ -168,32 +164,23 @@ impl Filesystem for LossyFs {
         &self,
         _: &Request,
         ino: INodeNo,
-        new_mode: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        new: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let ino = Ino(ino.0);
         let mut state = self.shared.lock();
-        if state.faults.fail_writes && size.is_some() {
+        if state.faults.fail_writes && new.size.is_some() {
             state.counts.failed += 1;
             return reply.error(Errno::EIO);
         }
-        let resized = match size {
+        let resized = match new.size {
             Some(size) => state.tree.file(ino).and_then(|file| Ok(file.set_size(size)?)),
             None => Ok(()),
         };
         let done = resized
-            .and_then(|()| state.tree.touch(ino, new_mode.map(mode)))
+            .and_then(|()| state.tree.touch(ino, new.mode.map(|mode| mode.bits())))
             .and_then(|()| attributes(&state.tree, ino));
         match done {
             Ok(attributes) => reply.attr(&CACHE_TTL, &attributes),
@@ -206,19 +193,32 @@ impl Filesystem for LossyFs {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        new: u32,
-        umask: u32,
+        _: FileType,
+        new: Mode,
+        umask: Mode,
         _: u32,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         let mut state = self.shared.lock();
-        let created = state.tree.create(Ino(parent.0), name, mode(new & !umask));
+        let created = state.tree.create(Ino(parent.0), name, (new - umask).bits());
         self.entry(created, &state.tree, reply);
     }
 
-    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, new: u32, umask: u32, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        new: Mode,
+        umask: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
         let mut state = self.shared.lock();
-        let created = state.tree.create_directory(Ino(parent.0), name, mode(new & !umask));
+        let created = state.tree.create_directory(Ino(parent.0), name, (new - umask).bits());
         self.entry(created, &state.tree, reply);
     }
 
@@ -241,6 +241,7 @@ impl Filesystem for LossyFs {
         to_parent: INodeNo,
         to: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         if !flags.is_empty() {
@@ -250,7 +251,7 @@ impl Filesystem for LossyFs {
         reply_empty(done.map_err(Errno::from), reply);
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         match self.shared.lock().tree.opened(Ino(ino.0)) {
             Ok(()) => reply.opened(FileHandle(0), FopenFlags::FOPEN_KEEP_CACHE),
             Err(error) => reply.error(error.into()),
@@ -262,9 +263,12 @@ impl Filesystem for LossyFs {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        new: u32,
-        umask: u32,
-        _: i32,
+        new: Mode,
+        umask: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let mut state = self.shared.lock();
@@ -272,7 +276,7 @@ impl Filesystem for LossyFs {
             state.counts.failed += 1;
             return reply.error(Errno::EIO);
         }
-        let created = state.tree.create(Ino(parent.0), name, mode(new & !umask));
+        let created = state.tree.create(Ino(parent.0), name, (new - umask).bits());
         let opened = created.and_then(|ino| {
             state.tree.opened(ino)?;
             attributes(&state.tree, ino)
@@ -406,19 +410,18 @@ impl Filesystem for LossyFs {
         _: FileHandle,
         offset: u64,
         length: u64,
-        how: i32,
+        how: FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        /// `FALLOC_FL_KEEP_SIZE`: only reserves space, which needs no work here.
-        const KEEP_SIZE: i32 = 1;
         let mut state = self.shared.lock();
         if state.faults.capacity.is_some_and(|capacity| state.tree.used() + length > capacity) {
             state.counts.failed += 1;
             return reply.error(Errno::ENOSPC);
         }
         let done = match how {
-            KEEP_SIZE => Ok(()),
-            0 => state.tree.file(Ino(ino.0)).and_then(|file| {
+            // It only reserves space, which needs no work here.
+            FallocateFlags::FALLOC_FL_KEEP_SIZE => Ok(()),
+            _ if how.is_empty() => state.tree.file(Ino(ino.0)).and_then(|file| {
                 let end = offset + length;
                 if end > file.size() {
                     file.set_size(end)?;

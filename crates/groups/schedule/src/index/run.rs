@@ -99,7 +99,7 @@ impl<const N: usize> Run<N> {
         let blocks = len.div_ceil(Self::BLOCK_ENTRIES);
         let place = len * Self::ENTRY_BYTES as u64 + blocks * CRC_BYTES as u64;
         let bytes = read_checked(&*files.open(id)?, id, place, (blocks as usize + 1) * Self::ENTRY_BYTES)?;
-        Ok(Self { id, len, fences: bytes.chunks_exact(Self::ENTRY_BYTES).map(decode).collect() })
+        Ok(Self { id, len, fences: bytes.chunks(Self::ENTRY_BYTES).map(decode).collect() })
     }
 
     pub fn last(&self) -> Entry<N> {

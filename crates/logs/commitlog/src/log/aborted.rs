@@ -300,7 +300,7 @@ impl AbortedFileContent {
             return found;
         }
         let mut last = found.before;
-        for entry in entries.chunks_exact(ENTRY_BYTES).map_while(decode) {
+        for entry in entries.as_chunks::<ENTRY_BYTES>().0.iter().map_while(|bytes| decode(bytes)) {
             let is_valid = sum(last, &encode(&entry.transaction, entry.stable_end)) == entry.sum;
             if !is_valid {
                 break;
@@ -373,8 +373,8 @@ fn encode(transaction: &AbortedTransaction, stable_end: Offset) -> [u8; ENTRY_BY
     let AbortedTransaction { producer, first, marker } = *transaction;
     let mut bytes = [0; ENTRY_BYTES - 4];
     let numbers = [producer.get(), first.get(), marker.get(), stable_end.get()];
-    for (field, number) in bytes.chunks_exact_mut(8).zip(numbers) {
-        field.copy_from_slice(&number.to_be_bytes());
+    for (field, number) in bytes.as_chunks_mut().0.iter_mut().zip(numbers) {
+        *field = number.to_be_bytes();
     }
     bytes
 }

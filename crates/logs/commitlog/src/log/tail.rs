@@ -41,7 +41,7 @@ impl TailBudget {
 
     fn take(&self, bytes: usize) -> bool {
         let take = |left: usize| left.checked_sub(bytes);
-        self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+        self.left.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
     fn release(&self, bytes: usize) {

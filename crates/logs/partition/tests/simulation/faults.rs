@@ -90,7 +90,7 @@ impl World {
                 }
             }
             80..84 => self.bounce_leadership(node),
-            84..88 => self.faults.slow_disk = Some(node).filter(|_| self.rng.random_bool(0.5)),
+            84..88 => self.faults.slow_disk = self.rng.random_bool(0.5).then_some(node),
             88..92 => {
                 self.faults.cut_off.clear();
                 if self.rng.random_bool(0.6) {

@@ -232,7 +232,7 @@ impl World {
                 self.metadata_changed()
             }
             SimEvent::Slow(node) => {
-                self.faults.slow_disk = Some(node).filter(|_| self.faults.is_enabled);
+                self.faults.slow_disk = self.faults.is_enabled.then_some(node);
                 Ok(())
             }
             SimEvent::EndSlowness => {

@@ -44,7 +44,7 @@ pub async fn transact(run: Run, name: String, version: Version, bursts: BurstOpt
         let Some(topic) = run.topic(PAYMENTS).filter(|_| is_open && !run.is_stopped()) else { continue };
         // The next incarnation or the coordinator has to abort this.
         let is_written = producer.write(&topic, draw_counts(&topic, &mut random, bursts)).await.is_ok();
-        zombie = Some(producer).filter(|_| is_written && random.random_bool(0.5));
+        zombie = (is_written && random.random_bool(0.5)).then_some(producer);
     }
 }
 

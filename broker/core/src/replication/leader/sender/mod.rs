@@ -61,8 +61,7 @@ impl Credit {
     }
 
     fn change(&self, change: impl Fn(u64) -> u64) {
-        // The closure never returns `None`.
-        let _ = self.bytes.fetch_update(Ordering::AcqRel, Ordering::Acquire, |credit| Some(change(credit)));
+        self.bytes.update(Ordering::AcqRel, Ordering::Acquire, change);
     }
 }
 

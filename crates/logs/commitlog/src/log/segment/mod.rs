@@ -424,7 +424,7 @@ impl Segment {
         while next < to {
             let count = (to - next).min(if next == from { LOOKUP_ENTRIES } else { 16 * LOOKUP_ENTRIES });
             let bytes = mode.read(&files.check, check::entry_position(next), count as usize * ENTRY_BYTES)?;
-            let mut chunks = bytes.chunks_exact(ENTRY_BYTES);
+            let mut chunks = bytes.as_chunks::<ENTRY_BYTES>().0.iter();
             for ordinal in next..next + count {
                 let entry = chunks.next().and_then(|chunk| CheckEntry::decode(self.seed, ordinal, chunk));
                 let entry = match entry {

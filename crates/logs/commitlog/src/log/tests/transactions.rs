@@ -120,7 +120,7 @@ impl ModelHarness {
     }
 
     fn open(&mut self, clean: bool) {
-        let recovery_point = Some(self.persisted).filter(|_| clean || self.rng.random_bool(0.8));
+        let recovery_point = (clean || self.rng.random_bool(0.8)).then_some(self.persisted);
         let input = RecoveryInput { recovery_point, clean, now_ms: self.now_ms, ..RecoveryInput::default() };
         let config = LogConfig {
             segment_bytes: 700,
@@ -299,7 +299,7 @@ impl ModelHarness {
         self.committed = self.log().log_end();
         let end = self.stable();
         let settings = CompactionSettings {
-            now_ms: Some(self.now_ms).filter(|_| self.rng.random_bool(0.9)),
+            now_ms: self.rng.random_bool(0.9).then_some(self.now_ms),
             delete_retention: Duration::from_millis(RETENTION_MS as u64),
             buffer_bytes: if self.rng.random_bool(0.2) { 400 } else { 1 << 20 },
             tombstones_below: Offset::MAX,
