@@ -84,7 +84,7 @@ class Network:
         self.hosts.write_text(LOCALHOST)
         self.containers: dict[str, Container] = {}
 
-    def __enter__(self) -> "Network":
+    def __enter__(self) -> Network:
         return self
 
     def __exit__(self, failure: type[BaseException] | None, *_: object) -> None:
@@ -93,7 +93,7 @@ class Network:
                 print(f"--- the log of {name} ends with:", *container.log().splitlines()[-25:], sep="\n")
             container.remove()
 
-    def start(self, spec: Spec) -> "Container":
+    def start(self, spec: Spec) -> Container:
         self.containers[spec.name] = Container(self, spec)
         return self.containers[spec.name]
 

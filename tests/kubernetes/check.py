@@ -73,7 +73,7 @@ def update_strategy() -> None:
 
 
 class Pod:
-    def __init__(self, index: int, folder: Path, pods: list["Pod"]) -> None:
+    def __init__(self, index: int, folder: Path, pods: list[Pod]) -> None:
         self.index, self.name, self.pods = index, f"{SET['metadata']['name']}-{index}", pods
         self.folder = folder / self.name
         self.process: subprocess.Popen[bytes] | None = None

@@ -41,7 +41,7 @@ class Profile:
     def is_idempotent(self) -> bool:
         return self.library != "librdkafka" or self.properties.get("enable.idempotence") == "true"
 
-    def in_rack(self, rack: str) -> "Profile":
+    def in_rack(self, rack: str) -> Profile:
         return Profile(self.library, f"{self.variant}-{rack}", self.properties | {"client.rack": rack})
 
     def command(self, action: str, topic: str, partitions: int) -> list[str]:
@@ -98,7 +98,7 @@ class Record:
         return f"{self.producer}:{self.sequence}:{PADDING}"
 
     @staticmethod
-    def decode(value: str) -> "Record":
+    def decode(value: str) -> Record:
         producer, sequence, padding = value.split(":")
         assert padding == PADDING, f"a corrupted value: {value}"
         return Record(producer, int(sequence))

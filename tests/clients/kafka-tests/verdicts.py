@@ -1,12 +1,11 @@
 """Judges the results by the list of expected failures."""
 
 import re
+import tomllib
 from collections import Counter
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from pathlib import Path
-
-import tomllib
 
 HEADINGS = {
     "passed": "Passed",

@@ -56,7 +56,7 @@ class Client:
     program: Program
 
     @classmethod
-    def start(cls, deployment: Deployment, route: str, name: str, pace: Pace, *arguments: str) -> "Client":
+    def start(cls, deployment: Deployment, route: str, name: str, pace: Pace, *arguments: str) -> Client:
         address = f"{deployment.host(route)}:{PORT}"
         if pace.link_bits_per_second:
             address = SlowLink(deployment.host(route), PORT, pace.link_bits_per_second).address

@@ -45,9 +45,9 @@ CLIENTS = [
     Client("kafka-python 2.0.2", python("old", "kafka-python"), filters_transactions=False),
     Client("aiokafka 0.15.0", python("new", "aiokafka")),
     Client("kafkajs 2.2.4", ["node", HERE / "reader.js"]),
-    Client("franz-go 1.22.4", [TARGET / "go/shapes", "franz-go"]),
-    Client("sarama 1.62.0", [TARGET / "go/shapes", "sarama"]),
-    Client("sarama 1.62.0, set to Kafka 2.1", [TARGET / "go/shapes", "sarama-2.1"]),
+    Client("franz-go 1.22.6", [TARGET / "go/shapes", "franz-go"]),
+    Client("sarama 1.63.0", [TARGET / "go/shapes", "sarama"]),
+    Client("sarama 1.63.0, set to Kafka 2.1", [TARGET / "go/shapes", "sarama-2.1"]),
     Client("kafka-go 0.4.51", [TARGET / "go/shapes", "kafka-go"], filters_transactions=False),
 ]
 

@@ -122,7 +122,8 @@ def verify() -> None:
     print(f"Each of the {len(acknowledged)} acknowledged records is stored once.")
 
 
-package = run("env", "DPKG_DEB_COMPRESSOR_TYPE=none", ROOT / "packaging/debian/build", "--binary", BINARY, "--out", WORK)
+build = ROOT / "packaging/debian/build"
+package = run("env", "DPKG_DEB_COMPRESSOR_TYPE=none", build, "--binary", BINARY, "--out", WORK)
 for number in HOSTS:
     run(ROOT / "tests/deploy/hosts/image", str(number), package)
 use_brokers(*HOSTS)
