@@ -5,13 +5,12 @@ import itertools
 import sys
 import time
 from collections.abc import Callable, Iterable
-from typing import TypeVar, cast
+from typing import cast
 
 import grpc
 
 from vltava.v1 import client_pb2, client_pb2_grpc, common_pb2
 
-Answer = TypeVar("Answer")
 
 PAUSE = 0.1  # seconds before something is tried again
 
@@ -57,7 +56,7 @@ def say(why: str) -> None:
     print("trying again:", why, file=sys.stderr)
 
 
-def ask(find: Callable[[], str | None], send: Callable[[grpc.Channel], Answer]) -> Answer:
+def ask[Answer](find: Callable[[], str | None], send: Callable[[grpc.Channel], Answer]) -> Answer:
     """Sends a request until it is answered, each time to the broker that `find` returns.
 
     The only error that it raises says that a transaction has to be aborted.

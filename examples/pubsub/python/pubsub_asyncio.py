@@ -24,7 +24,7 @@ async def back_off(error: grpc.aio.AioRpcError) -> None:
     await asyncio.sleep(0.5)
 
 
-async def send(broker: "PubSubAsyncStub", request: pb.PublishRequest) -> pb.PublishResponse:
+async def send(broker: PubSubAsyncStub, request: pb.PublishRequest) -> pb.PublishResponse:
     while True:
         try:
             return await broker.Publish(request, timeout=10)
@@ -32,7 +32,7 @@ async def send(broker: "PubSubAsyncStub", request: pb.PublishRequest) -> pb.Publ
             await back_off(error)
 
 
-async def publish(broker: "PubSubAsyncStub", topic: str) -> None:
+async def publish(broker: PubSubAsyncStub, topic: str) -> None:
     response = await send(broker, pb.PublishRequest(topic=topic))  # An empty request returns the first token.
     while line := await asyncio.to_thread(sys.stdin.buffer.readline):
         key, _, value = line.rstrip(b"\n").partition(b" ")
@@ -48,7 +48,7 @@ async def drain(requests: asyncio.Queue[pb.SubscribeRequest | None]) -> AsyncIte
         yield request
 
 
-async def subscribe(broker: "PubSubAsyncStub", topic: str, group: str) -> None:
+async def subscribe(broker: PubSubAsyncStub, topic: str, group: str) -> None:
     join = pb.Join(group=group, topics=[topic], member_id=str(uuid.uuid4()))
     while True:
         # Unlike the call's write(), a queue raises no InvalidStateError if the stream has ended meanwhile.
