@@ -11,7 +11,6 @@ import grpc
 
 from vltava.v1 import client_pb2, client_pb2_grpc, common_pb2
 
-
 PAUSE = 0.1  # seconds before something is tried again
 
 OPTIONS = [

@@ -125,13 +125,14 @@ class Program:
         self.start()
 
     @classmethod
-    def java(cls, log: Path, jars: Path, name: str, *arguments: Any, options: tuple[str, ...] = (), **more: Any) -> "Program":
+    def java(cls, log: Path, jars: Path, name: str, *arguments: Any, options: tuple[str, ...] = (), java: str = "java",
+             **more: Any) -> "Program":
         """A program of Java, by its class. It starts quickly, and logs what Kafka's scripts let it log. Its own classes lie beside
         the jars."""
         quick = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xshare:auto", "-Xmx512m", *options]
         logged = ["-Dlog4j2.level=INFO", "-Dorg.slf4j.simpleLogger.showDateTime=true",
                   "-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS"]
-        return cls(log, ["java", *quick, *logged, "-cp", f"{jars}/*:{jars.parent}/classes", name, *arguments], **more)
+        return cls(log, [java, *quick, *logged, "-cp", f"{jars}/*:{jars.parent}/classes", name, *arguments], **more)
 
     def start(self) -> None:
         with self.log.open("ab") as log:

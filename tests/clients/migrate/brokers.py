@@ -37,6 +37,7 @@ class Kafka(ExitStack):
         self.version = version
         self.size = size
         self.jars = TARGET / ("java" if version == LATEST else "migrate") / version / "jars"
+        self.launcher = "java" if version == LATEST else str(TARGET.parents[1] / "tests/clients/old-java")
         self.has_zookeeper = version.startswith("2.")
         self.brokers = []
 
@@ -64,7 +65,8 @@ class Kafka(ExitStack):
 
     def java(self, name, *arguments):
         options = ("-Dzookeeper.admin.enableServer=false", "--add-opens=java.base/sun.nio.ch=ALL-UNNAMED")
-        return self.enter_context(Program.java(self.directory / f"{name}.log", self.jars, *arguments, options=options))
+        log = self.directory / f"{name}.log"
+        return self.enter_context(Program.java(log, self.jars, *arguments, options=options, java=self.launcher))
 
     def tool(self, *arguments):
         equal(f"exit status of {arguments[0]}", self.java("tools", *arguments).process.wait(3 * PATIENCE), 0)
