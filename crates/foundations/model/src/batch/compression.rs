@@ -140,6 +140,8 @@ fn compress_lz4(records: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
         .block_mode(lz4_flex::frame::BlockMode::Independent);
     let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(frame, out);
     encoder.write_all(records)?;
+    // Otherwise the header of a small frame grows by the size of its content, which readers do not need.
+    encoder.flush()?;
     encoder.finish().map(drop).map_err(io::Error::from)
 }
 

@@ -187,6 +187,7 @@ mod tests {
     fn frame(info: FrameInfo, data: &[u8]) -> Vec<u8> {
         let mut encoder = FrameEncoder::with_frame_info(info, Vec::new());
         encoder.write_all(data).unwrap();
+        encoder.flush().unwrap();
         encoder.finish().unwrap()
     }
 
