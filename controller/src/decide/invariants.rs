@@ -1,9 +1,9 @@
 //! What no decision may do. The writer checks a decision before it proposes it.
 //!
-//! Replay checks each record by itself. These rules compare a record with the state that it replaces, and are not checked
-//! during replay: every node would stop at the same committed record.
+//! It first replays the decision, which checks the order of a partition's epochs. The rules here are not checked during replay:
+//! every node would stop at the same committed record.
 
-use vltava_metadata::{Image, PartitionImage};
+use vltava_metadata::Image;
 use vltava_model::{NodeId, PartitionIndex, TopicId, TopicPartition};
 use vltava_proto::v1::MetadataRecord;
 use vltava_proto::v1::metadata_record::Record;
@@ -18,7 +18,11 @@ pub fn violation(before: &Image, after: &Image, records: &[MetadataRecord]) -> O
             );
             let [before, after] =
                 [before, after].map(|image| image.stored_topic(of.topic)?.partition(of.partition));
-            partition_violation(before?, after?).map(|rule| format!("partition {of} {rule}"))
+            let (before, after) = (before?, after?);
+            // If that broker got the replica back, its new copy would be mistaken for the old one.
+            (after.leader_epoch == before.leader_epoch
+                && !before.replicas.iter().all(|node| after.has_replica(*node)))
+            .then(|| format!("partition {of} drops a replica within a leader epoch"))
         }
         Record::Broker(record) => {
             let node = NodeId::new(record.node_id);
@@ -32,25 +36,9 @@ pub fn violation(before: &Image, after: &Image, records: &[MetadataRecord]) -> O
     })
 }
 
-fn partition_violation(before: &PartitionImage, after: &PartitionImage) -> Option<&'static str> {
-    let has_same_epoch = after.leader_epoch == before.leader_epoch;
-    if after != before && after.partition_epoch <= before.partition_epoch {
-        Some("changes without a higher partition epoch")
-    } else if after.leader_epoch < before.leader_epoch {
-        Some("returns to an earlier leader epoch")
-    } else if has_same_epoch && after.leader != before.leader {
-        Some("changes its leader within a leader epoch")
-    } else if has_same_epoch && !before.replicas.iter().all(|node| after.has_replica(*node)) {
-        // If that broker got the replica back, its new copy would be mistaken for the old one.
-        Some("drops a replica within a leader epoch")
-    } else {
-        None
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use vltava_metadata::record;
+    use vltava_metadata::{PartitionImage, record};
     use vltava_model::{ClusterId, LeaderEpoch, Level, PartitionEpoch};
 
     use super::*;
@@ -73,11 +61,11 @@ mod tests {
     }
 
     #[test]
-    fn a_partitions_epochs_rise_with_its_changes() {
+    fn only_a_new_leader_epoch_drops_a_replica() {
         let first = [
             record::cluster(ClusterId::new(5)),
             record::level(Level::HIGHEST),
-            state(&[1, 2], 4, 9),
+            state(&[1, 2], 0, 0),
             record::topic(PARTITION.topic, "orders"),
         ];
         let before = Image::empty().replayed(Image::empty().offset(), &first).unwrap();
@@ -86,11 +74,8 @@ mod tests {
             violation(&before, &before.replayed(before.offset(), &records).unwrap(), &records)
                 .unwrap_or_default()
         };
-        assert_eq!(check(state(&[2], 5, 10)), "");
-        assert_eq!(check(state(&[1, 2, 3], 4, 10)), "");
-        assert!(check(state(&[1, 2, 3], 4, 9)).ends_with("without a higher partition epoch"));
-        assert!(check(state(&[1, 2], 3, 10)).ends_with("an earlier leader epoch"));
-        assert!(check(state(&[2, 1], 4, 10)).ends_with("its leader within a leader epoch"));
-        assert!(check(state(&[1], 4, 10)).ends_with("a replica within a leader epoch"));
+        assert_eq!(check(state(&[2], 1, 1)), "");
+        assert_eq!(check(state(&[1, 2, 3], 0, 1)), "");
+        assert!(check(state(&[1], 0, 1)).ends_with("a replica within a leader epoch"));
     }
 }
