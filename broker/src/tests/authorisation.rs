@@ -631,11 +631,8 @@ async fn each_method_needs_its_permissions_and_no_others() {
 #[tokio::test]
 async fn the_export_of_a_group_to_a_mirror_needs_the_permission_to_describe_it() {
     let broker = start().await;
-    let caller = Caller {
-        principal: Principal::user("alice"),
-        access: broker.state.access().clone(),
-        ..vltava_broker_grpc::caller_of(&Request::new(()))
-    };
+    let caller =
+        Caller { access: broker.state.access().clone(), ..vltava_broker_grpc::caller_of(&Request::new(())) };
     let subject = Some(mirror_export_request::Subject::ShareGroup(WORKERS.to_owned()));
     let body = Bytes::from(MirrorExportRequest { subject }.encode_to_vec());
     let export = || broker.services.features.iter().find_map(|it| it.export(&caller, body.clone())).unwrap();

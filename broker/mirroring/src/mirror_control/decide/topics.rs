@@ -344,7 +344,8 @@ mod tests {
             is_explicit: true,
             memory: Default::default(),
         };
-        values.iter().map(|(name, text)| (name.to_string(), value(text))).collect()
+        let required = [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
+        required.iter().chain(values).map(|(name, text)| (name.to_string(), value(text))).collect()
     }
 
     fn topics_of(problems: &[MirrorProblem]) -> Vec<&str> {
