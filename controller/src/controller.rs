@@ -12,7 +12,6 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use vltava_access::ListenerAccess;
 use vltava_model::IncarnationId;
-use vltava_model::seeded::{SeededBug, seeded};
 use vltava_proto::diagnostics::DiagnosticsHook;
 use vltava_raft_store::{OpenedStore, RaftOptions, VoterId, raft_config};
 use vltava_storage::hang_detection::{DiskStatus, HangDetector};
@@ -35,7 +34,7 @@ use crate::raft::leadership::{self, LeaderContact, LeaderState, Leadership};
 use crate::raft::local_node::LocalNode;
 use crate::raft::log_repair::SnapshotSources;
 use crate::raft::membership::Members;
-use crate::raft::network::{Network, SNAPSHOT_CHUNK_BYTES};
+use crate::raft::network::Network;
 use crate::raft::peers::Peers;
 use crate::raft::{Raft, discovery, formation, heartbeats, leader_level, observer};
 use crate::services::access::AccessService;
@@ -120,8 +119,7 @@ impl Controller {
         let addresses = Arc::new(Addresses::new(&voters));
         let network = Network::new(local.clone(), addresses.clone(), dialer.clone());
         let OpenedStore { log, machine, failure, closer } = opened;
-        let log =
-            if seeded(SeededBug::ResumesLeadership) { log } else { log.without_leadership_of(local.voter) };
+
         let raft = Raft::new(local.voter, Arc::new(config), network, log, machine)
             .await
             .map_err(|error| StartError::Raft(error.to_string()))?;
@@ -237,6 +235,7 @@ impl Components {
                 local: self.local.clone(),
                 peers: self.peers.clone(),
                 leader_contact: self.leader_contact.clone(),
+                partial_snapshot: Arc::default(),
                 identity: self.identity.clone(),
                 fatal: self.fatal.clone(),
             },
@@ -389,7 +388,8 @@ fn config(settings: &ControllerSettings) -> Result<openraft::Config, StartError>
     Ok(openraft::Config {
         enable_elect: false,
         enable_heartbeat: false,
-        snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
+        // A former leader may be a clone or have a reverted disk, so it needs a pre-vote like any other candidate.
+        enable_leader_restore: Some(false),
         ..config
     })
 }

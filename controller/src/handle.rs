@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use openraft::rt::WatchReceiver;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use vltava_model::locking::MutexExt;
@@ -18,7 +19,7 @@ use crate::queue::Queue;
 use crate::raft::leadership::{LeaderState, Leadership};
 use crate::raft::local_node::LocalNode;
 use crate::raft::membership::is_displaced;
-use crate::raft::{Metrics, Raft};
+use crate::raft::{MetricsReceiver, Raft};
 use crate::state_machine::PublishedMetadata;
 
 /// How long connections get to close by themselves at shutdown.
@@ -32,7 +33,7 @@ pub struct ControllerHandle {
     pub(crate) address: SocketAddr,
     /// `None` once this controller has stopped.
     pub(crate) raft: Option<Raft>,
-    pub(crate) raft_metrics: watch::Receiver<Metrics>,
+    pub(crate) raft_metrics: MetricsReceiver,
     pub(crate) queue: Queue,
     pub(crate) leader_state: watch::Receiver<LeaderState>,
     pub(crate) stop: watch::Sender<bool>,
@@ -125,7 +126,7 @@ impl ControllerHandle {
     /// from the leader within the election timeout. The error is the reason why it is not ready.
     pub fn readiness(&self) -> Result<(), String> {
         // Otherwise a rolling replacement would stop the next voter too early.
-        if is_displaced(&self.raft_metrics.borrow()) {
+        if is_displaced(&self.raft_metrics.borrow_watched()) {
             return Err("another metadata directory has this node's vote: see `vltava healing status`".into());
         }
         if self.local.reverts.is_reverted() {
@@ -160,13 +161,13 @@ impl ControllerHandle {
 
     /// The voters of this controller's latest membership, which may be uncommitted: two sets in joint consensus.
     pub fn voter_sets(&self) -> Vec<BTreeSet<(NodeId, DirectoryId)>> {
-        let stored = self.raft_metrics.borrow().membership_config.clone();
+        let stored = self.raft_metrics.borrow_watched().membership_config.clone();
         let identity = |voter: &VoterId| (NodeId::new(voter.node), DirectoryId::new(voter.directory));
         stored.membership().get_joint_config().iter().map(|set| set.iter().map(identity).collect()).collect()
     }
 
     pub fn metrics(&self) -> ControllerMetrics {
-        let raft = self.raft_metrics.borrow().clone();
+        let raft = self.raft_metrics.borrow_watched().clone();
         let leader_state = self.leader_state.borrow().clone();
         let image = self.local.published.image();
         let is_under_replicated = |of: &TopicPartition| {
@@ -198,7 +199,7 @@ impl ControllerHandle {
     }
 
     pub fn quorum(&self) -> QuorumView {
-        let raft = self.raft_metrics.borrow();
+        let raft = self.raft_metrics.borrow_watched();
         QuorumView {
             term: raft.current_term,
             is_leader: raft.state.is_leader(),

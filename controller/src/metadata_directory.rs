@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use openraft::Vote;
+use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
 use rand::RngExt;
 use vltava_model::locking::MutexExt;
@@ -155,7 +155,11 @@ pub(crate) async fn open(
         // The directory is marked as used before the first real vote or entry is written. A crash between the
         // two must not look like a lost log, so a directory that may be marked never has an empty log. The
         // default vote means no vote.
-        opened.log.save_vote(&Vote::default()).await.map_err(|error| StartError::Raft(error.to_string()))?;
+        opened
+            .log
+            .save_vote(&vltava_raft_store::VoteRecord::default().into())
+            .await
+            .map_err(|error| StartError::Raft(error.to_string()))?;
     }
     Ok(MetadataDirectory { opened, identity, published, feed })
 }

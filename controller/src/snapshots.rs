@@ -1,6 +1,8 @@
 //! Triggers snapshots by the number of records since the last one. openraft counts entries, and one that
 //! creates or deletes topics has thousands of records.
 
+use openraft::rt::WatchReceiver;
+
 use crate::raft::Raft;
 use crate::state_machine::PublishedMetadata;
 
@@ -20,7 +22,7 @@ pub(crate) async fn run(raft: Raft, published: PublishedMetadata, records_betwee
             continue;
         }
         last = now;
-        let index = raft.metrics().borrow().last_applied.map(|applied| applied.index);
+        let index = raft.metrics().borrow_watched().last_applied.map(|applied| applied.index);
         if raft.trigger().snapshot().await.is_err() {
             return;
         }

@@ -75,7 +75,7 @@ mod tests {
     use super::*;
     use crate::types::Position;
 
-    fn entry(payload: EntryPayload<crate::TypeConfig>) -> RaftEntry {
+    fn entry(payload: EntryPayload<Command, Membership<VoterId, VoterNode>>) -> RaftEntry {
         RaftEntry { log_id: Position { term: 3, index: 8 }.into(), payload }
     }
 
@@ -84,7 +84,7 @@ mod tests {
         let voters = [VoterId::new(1, 5), VoterId::new(2, 6)];
         let nodes: BTreeMap<_, _> =
             voters.iter().map(|v| (*v, VoterNode { address: format!("host{}:7093", v.node) })).collect();
-        let membership = Membership::new(vec![BTreeSet::from(voters)], nodes);
+        let membership = Membership::new(vec![BTreeSet::from(voters)], nodes).unwrap();
         for payload in [
             EntryPayload::Blank,
             EntryPayload::Normal(Command(Bytes::from_static(b"create"))),

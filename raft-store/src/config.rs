@@ -16,15 +16,12 @@ pub struct RaftOptions {
     pub election_min: Duration,
     /// The maximum election timeout; each voter draws a random one in between.
     pub election_max: Duration,
-    /// How long sending and installing a whole snapshot may take.
+    /// How long a follower may take for a chunk of a snapshot, which for the last one includes installing it.
     pub install_snapshot: Duration,
     /// The number of entries between snapshots.
     pub snapshot_every: u64,
     /// The number of entries kept before the newest snapshot, for followers that lag a little.
     pub keep_entries: u64,
-    /// A follower that lags more gets a snapshot. Must be above `snapshot_every`, or followers loop through
-    /// snapshots.
-    pub replication_lag: u64,
     /// The most entries in one message to a follower; [`crate::LogStoreOptions::replication_bytes`] bounds
     /// its bytes.
     pub max_payload_entries: u64,
@@ -40,7 +37,6 @@ impl Default for RaftOptions {
             install_snapshot: Duration::from_secs(30),
             snapshot_every: 10_000,
             keep_entries: 5_000,
-            replication_lag: 20_000,
             max_payload_entries: 512,
         }
     }
@@ -62,7 +58,6 @@ pub fn raft_config(options: &RaftOptions) -> Result<Config, RaftOptionsError> {
         install_snapshot_timeout: millis(options.install_snapshot),
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every),
         max_in_snapshot_log_to_keep: options.keep_entries,
-        replication_lag_threshold: options.replication_lag.max(options.snapshot_every.saturating_add(1)),
         max_payload_entries: options.max_payload_entries,
         // A purge is a durable write; it must not happen for every entry.
         purge_batch_size: 1_000,
@@ -78,8 +73,7 @@ mod tests {
 
     #[test]
     fn the_defaults_are_valid_and_contradictory_options_are_not() {
-        let config = raft_config(&RaftOptions::default()).unwrap();
-        assert!(config.replication_lag_threshold > 10_000);
+        raft_config(&RaftOptions::default()).unwrap();
         assert!(
             raft_config(&RaftOptions { election_min: Duration::from_secs(2), ..Default::default() }).is_err()
         );

@@ -77,7 +77,7 @@ pub use state_machine::{
 };
 pub use store::{LogCloser, LogStore, LogStoreOptions};
 pub use types::{
-    ApplyResult, Command, Position, RaftEntry, RaftLogId, RaftMembership, RaftSnapshotMeta, RaftStorageError,
-    RaftVote, TypeConfig, VoteRecord, VoterId, VoterIdError, VoterNode,
+    ApplyResult, Command, Position, RaftEntry, RaftLogId, RaftMembership, RaftSnapshot, RaftSnapshotMeta,
+    RaftVote, SnapshotMetaRecord, TypeConfig, VoteRecord, VoterId, VoterIdError, VoterNode,
 };
 pub use wal_log::{WalLog, WalOptions};

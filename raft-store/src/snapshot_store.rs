@@ -15,7 +15,7 @@ use vltava_storage::{
 };
 
 use crate::error::OpenError;
-use crate::types::{Position, RaftSnapshotMeta};
+use crate::types::{Position, RaftSnapshotMeta, SnapshotMetaRecord};
 
 const MAGIC: &[u8; 8] = b"VLSNAP01";
 /// The versions that this release reads. They differ only in what the state machine's data may hold: the
@@ -117,7 +117,7 @@ impl SnapshotStore {
         if newest.is_some_and(|newest| newest > name) {
             return Ok(());
         }
-        let meta_json = serde_json::to_vec(meta)?;
+        let meta_json = serde_json::to_vec(&SnapshotMetaRecord::new(meta, data))?;
         let mut head = Vec::with_capacity(HEAD_BYTES + meta_json.len());
         head.extend_from_slice(MAGIC);
         head.extend_from_slice(&version.to_le_bytes());
@@ -297,11 +297,7 @@ mod tests {
     use super::*;
 
     fn meta(term: u64, index: u64) -> RaftSnapshotMeta {
-        RaftSnapshotMeta {
-            last_log_id: Some(Position { term, index }.into()),
-            snapshot_id: format!("{term}-{index}"),
-            ..RaftSnapshotMeta::default()
-        }
+        RaftSnapshotMeta { last_log_id: Some(Position { term, index }.into()), ..RaftSnapshotMeta::default() }
     }
 
     fn files(directory: &Path) -> Vec<String> {

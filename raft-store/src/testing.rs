@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use openraft::EntryPayload;
+use openraft::storage::RaftStateMachine;
 use proptest::prelude::*;
 use vltava_storage::RealStorage;
 
@@ -13,7 +14,7 @@ use crate::engine::LogEngine;
 use crate::meta_log::{LogBounds, LogEntry, MetaLog};
 use crate::open::StoreOptions;
 use crate::state_machine::{ApplyError, EncodeSnapshot, RestoreError, StateMachine};
-use crate::types::{Command, Position, RaftEntry, RaftMembership, VoteRecord, VoterId};
+use crate::types::{Command, Position, RaftEntry, RaftMembership, TypeConfig, VoteRecord, VoterId};
 
 /// A key-value state machine: `name=value` sets, `-name` removes, `!` cannot be applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,6 +62,14 @@ pub(crate) fn position(term: u64, index: u64) -> Position {
 
 pub(crate) fn command(term: u64, index: u64, text: impl Into<Bytes>) -> RaftEntry {
     RaftEntry { log_id: position(term, index).into(), payload: EntryPayload::Normal(Command(text.into())) }
+}
+
+pub(crate) async fn apply(
+    machine: &mut impl RaftStateMachine<TypeConfig>,
+    entries: impl IntoIterator<Item = RaftEntry>,
+) -> std::io::Result<()> {
+    let entries: Vec<_> = entries.into_iter().map(|entry| Ok((entry, None))).collect();
+    machine.apply(futures_util::stream::iter(entries)).await
 }
 
 /// An entry of `length` bytes that vary by offset and by entry.

@@ -4,11 +4,12 @@
 //! is another voter and can never vote as the old one. The commands' content is opaque.
 
 use std::fmt;
-use std::io::Cursor;
 use std::str::FromStr;
 
 use bytes::Bytes;
-use openraft::{CommittedLeaderId, LeaderId, LogId, Vote};
+use openraft::type_config::alias;
+use openraft::vote::leader_id_std::{CommittedLeaderId, LeaderId};
+use openraft::{LogId, Vote};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 openraft::declare_raft_types!(
@@ -18,23 +19,21 @@ openraft::declare_raft_types!(
         R = ApplyResult,
         NodeId = VoterId,
         Node = VoterNode,
-        Entry = openraft::Entry<TypeConfig>,
-        SnapshotData = Cursor<Vec<u8>>,
-        AsyncRuntime = openraft::TokioRuntime,
+        LeaderId = LeaderId<u64, VoterId>,
 );
 
 /// An entry as openraft handles it.
-pub type RaftEntry = openraft::Entry<TypeConfig>;
+pub type RaftEntry = alias::EntryOf<TypeConfig>;
 /// openraft's log id with our voters.
-pub type RaftLogId = LogId<VoterId>;
+pub type RaftLogId = alias::LogIdOf<TypeConfig>;
 /// openraft's vote with our voters.
-pub type RaftVote = Vote<VoterId>;
+pub type RaftVote = alias::VoteOf<TypeConfig>;
 /// The voters and learners as of some entry.
-pub type RaftMembership = openraft::StoredMembership<VoterId, VoterNode>;
+pub type RaftMembership = alias::StoredMembershipOf<TypeConfig>;
 /// What a snapshot covers.
-pub type RaftSnapshotMeta = openraft::SnapshotMeta<VoterId, VoterNode>;
-/// openraft's error for anything that the store could not do; it ends the Raft core.
-pub type RaftStorageError = openraft::StorageError<VoterId>;
+pub type RaftSnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
+/// A snapshot with its bytes.
+pub type RaftSnapshot = alias::SnapshotOf<TypeConfig, Vec<u8>>;
 
 /// One member of the controller quorum: which node, with which disk.
 ///
@@ -130,6 +129,12 @@ impl fmt::Debug for Command {
     }
 }
 
+impl fmt::Display for Command {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(self, f)
+    }
+}
+
 impl Serialize for Command {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serialize_bytes(&self.0, serializer)
@@ -191,12 +196,12 @@ impl From<RaftLogId> for Position {
 impl From<Position> for RaftLogId {
     fn from(position: Position) -> Self {
         // The committed leader id is the term alone: one term has one leader.
-        LogId::new(CommittedLeaderId::new(position.term, VoterId::default()), position.index)
+        LogId::new(CommittedLeaderId::new(position.term), position.index)
     }
 }
 
-/// A Raft vote: the highest term that this voter has seen, and whom it voted for in it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+/// A Raft vote: the highest term that this voter has seen, and whom it voted for in it. The default is no vote.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct VoteRecord {
     pub term: u64,
     pub voted_for: Option<VoterId>,
@@ -204,15 +209,50 @@ pub struct VoteRecord {
     pub committed: bool,
 }
 
+// openraft's votes always name a voter. The default id stands for none: no directory has it.
 impl From<RaftVote> for VoteRecord {
     fn from(vote: RaftVote) -> Self {
-        Self { term: vote.leader_id.term, voted_for: vote.leader_id.voted_for, committed: vote.committed }
+        let LeaderId { term, voted_for } = vote.leader_id;
+        Self {
+            term,
+            voted_for: (voted_for != VoterId::default()).then_some(voted_for),
+            committed: vote.committed,
+        }
     }
 }
 
 impl From<VoteRecord> for RaftVote {
     fn from(vote: VoteRecord) -> Self {
-        Vote { leader_id: LeaderId { term: vote.term, voted_for: vote.voted_for }, committed: vote.committed }
+        let leader_id = LeaderId { term: vote.term, voted_for: vote.voted_for.unwrap_or_default() };
+        Vote { leader_id, committed: vote.committed }
+    }
+}
+
+/// What a snapshot covers, as its file and its chunks store it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SnapshotMetaRecord {
+    pub last_log_id: Option<RaftLogId>,
+    pub last_membership: RaftMembership,
+    /// Tells the chunks of two snapshots apart. Equal snapshots have equal ids, on every node.
+    pub snapshot_id: String,
+}
+
+impl SnapshotMetaRecord {
+    pub fn new(meta: &RaftSnapshotMeta, data: &[u8]) -> Self {
+        let position = meta
+            .last_log_id
+            .map_or_else(|| "empty".into(), |id| format!("{}-{}", id.leader_id.term, id.index));
+        Self {
+            last_log_id: meta.last_log_id,
+            last_membership: meta.last_membership.clone(),
+            snapshot_id: format!("{position}-{:08x}", crc32c::crc32c(data)),
+        }
+    }
+}
+
+impl From<SnapshotMetaRecord> for RaftSnapshotMeta {
+    fn from(record: SnapshotMetaRecord) -> Self {
+        Self { last_log_id: record.last_log_id, last_membership: record.last_membership }
     }
 }
 
@@ -266,6 +306,7 @@ mod tests {
     fn positions_and_votes_convert_without_loss() {
         let position = Position { term: 4, index: 17 };
         assert_eq!(Position::from(RaftLogId::from(position)), position);
+        assert_eq!(VoteRecord::from(RaftVote::from(VoteRecord::default())), VoteRecord::default());
         for committed in [false, true] {
             let vote = VoteRecord { term: 5, voted_for: Some(VoterId::new(2, 9)), committed };
             assert_eq!(VoteRecord::from(RaftVote::from(vote)), vote);

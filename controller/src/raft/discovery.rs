@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::rt::WatchReceiver;
 use tokio::sync::watch;
 use tonic::Status;
 use vltava_model::{ClusterId, DirectoryId};
@@ -45,7 +46,7 @@ pub(crate) async fn run(
     let addresses = peers.addresses().clone();
     let mut outage = Outage::default();
     loop {
-        let metrics = raft.metrics().borrow().clone();
+        let metrics = raft.metrics().borrow_watched().clone();
         if metrics.running_state.is_err() {
             return None;
         }

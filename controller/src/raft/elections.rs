@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::ServerState;
+use openraft::rt::WatchReceiver;
+use openraft::{Instant as _, ServerState};
 use rand::RngExt;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -61,7 +62,7 @@ pub(crate) async fn run(
     loop {
         wait_for_link_change(pause, &mut link).await;
         pause = step;
-        let seen = raft.metrics().borrow().clone();
+        let seen = raft.metrics().borrow_watched().clone();
         if seen.running_state.is_err() {
             return;
         }
@@ -112,7 +113,7 @@ pub(crate) async fn run(
             leader_link_down = is_link_down,
             "starting a controller quorum election"
         );
-        if raft.trigger().elect().await.is_err() {
+        if raft.trigger().elect(false).await.is_err() {
             return;
         }
     }
@@ -229,7 +230,7 @@ pub(crate) async fn watch_leader(raft: Raft, peers: Peers, link: watch::Sender<L
             continue;
         };
         let term = seen.current_term;
-        let other = metrics.wait_for(|now| {
+        let other = metrics.wait_until(|now| {
             now.current_term != term || now.current_leader != leader || now.running_state.is_err()
         });
         tokio::select! {

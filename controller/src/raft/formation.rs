@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::rt::WatchReceiver;
 use rand::RngExt;
 use tonic::Status;
 use vltava_model::{Backoff, ClusterId, DirectoryId, Level};
@@ -169,7 +170,7 @@ pub(crate) async fn bootstrap_parameters(
     local: &LocalNode,
     peers: &Peers,
 ) -> BootstrapParameters {
-    let members = raft.metrics().borrow().membership_config.clone();
+    let members = raft.metrics().borrow_watched().membership_config.clone();
     let others = members.nodes().filter(|(voter, _)| **voter != local.voter);
     let addresses: Vec<String> = others.map(|(_, node)| node.address.clone()).collect();
     let mut responses = Vec::new();

@@ -6,13 +6,15 @@
 
 use std::time::Duration;
 
+use openraft::rt::WatchReceiver;
+
 use super::Raft;
 
 /// Sends heartbeats whenever this controller leads, until Raft stops.
 pub(crate) async fn run(raft: Raft, interval: Duration) {
     let mut metrics = raft.metrics();
     loop {
-        let leads = metrics.wait_for(|seen| seen.state.is_leader() || seen.running_state.is_err()).await;
+        let leads = metrics.wait_until(|seen| seen.state.is_leader() || seen.running_state.is_err()).await;
         if !leads.is_ok_and(|seen| seen.running_state.is_ok()) || raft.trigger().heartbeat().await.is_err() {
             return;
         }

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use openraft::ServerState;
-use openraft::error::Fatal;
+use openraft::errors::Fatal;
+use openraft::rt::WatchReceiver;
+use openraft::{Instant as _, ReadPolicy, ServerState};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use vltava_model::NodeId;
@@ -110,27 +111,17 @@ pub(crate) async fn track(
     let mut confirmed_term = None;
     let step = Duration::from_millis(5);
     let mut observed = metrics.borrow_and_update().clone();
-    let mut observed_at = Instant::now();
     let ended = loop {
         if let Err(fatal) = &observed.running_state {
             break (*fatal != Fatal::Stopped).then(|| fatal.to_string());
         }
-        let leadership = evaluate(
-            &raft,
-            &addresses,
-            &observed,
-            observed_at,
-            &leader_contact,
-            election_timeout,
-            &mut confirmed_term,
-        )
-        .await;
+        let leadership =
+            evaluate(&raft, &addresses, &observed, &leader_contact, election_timeout, &mut confirmed_term)
+                .await;
         let valid_for = match leadership {
             Leadership::Unknown => election_timeout / 10,
             Leadership::Following { .. } => leader_contact.remaining(election_timeout),
-            Leadership::Leading => {
-                election_timeout.saturating_sub(quorum_age(&observed, observed_at).unwrap_or_default())
-            }
+            Leadership::Leading => election_timeout.saturating_sub(quorum_age(&observed).unwrap_or_default()),
         };
         let now = LeaderState { term: observed.current_term, leadership };
         leader_state.send_if_modified(|before| {
@@ -143,10 +134,10 @@ pub(crate) async fn track(
         });
         // The metrics age even without a change: a stuck Raft sends none.
         match tokio::time::timeout(valid_for.max(step), metrics.changed()).await {
-            Ok(Ok(())) => (observed, observed_at) = (metrics.borrow_and_update().clone(), Instant::now()),
+            Ok(Ok(())) => observed = metrics.borrow_and_update().clone(),
             Err(_) => {}
             Ok(Err(_)) => {
-                let state = metrics.borrow().running_state.clone();
+                let state = metrics.borrow_watched().running_state.clone();
                 break (state != Err(Fatal::Stopped)).then(|| "Raft's task is gone".to_owned());
             }
         }
@@ -159,7 +150,6 @@ async fn evaluate(
     raft: &Raft,
     addresses: &Addresses,
     observed: &Metrics,
-    observed_at: Instant,
     leader_contact: &LeaderContact,
     election_timeout: Duration,
     confirmed_term: &mut Option<u64>,
@@ -168,7 +158,7 @@ async fn evaluate(
         *confirmed_term = None;
         return evaluate_as_follower(addresses, observed, leader_contact, election_timeout);
     }
-    if quorum_age(observed, observed_at).is_none_or(|age| age >= election_timeout) {
+    if quorum_age(observed).is_none_or(|age| age >= election_timeout) {
         *confirmed_term = None;
         return Leadership::Unknown;
     }
@@ -183,17 +173,17 @@ async fn evaluate(
 }
 
 /// How long ago a quorum responded to this leader; `None` if none has yet.
-fn quorum_age(observed: &Metrics, observed_at: Instant) -> Option<Duration> {
-    observed.millis_since_quorum_ack.map(|age| Duration::from_millis(age) + observed_at.elapsed())
+fn quorum_age(observed: &Metrics) -> Option<Duration> {
+    observed.last_quorum_acked.map(|at| at.elapsed())
 }
 
 /// Waits until a quorum confirms this leader and it has applied its whole log: the entries of its
 /// predecessors, and its own entries whose outcome it did not wait for.
 async fn confirm(raft: &Raft) -> bool {
-    if raft.ensure_linearizable().await.is_err() {
+    if raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_err() {
         return false;
     }
-    let last = raft.metrics().borrow().last_log_index;
+    let last = raft.metrics().borrow_watched().last_log_index;
     raft.wait(None).applied_index_at_least(last, "activate the controller").await.is_ok()
 }
 

@@ -6,7 +6,8 @@
 
 use std::time::Duration;
 
-use openraft::raft::InstallSnapshotRequest;
+use openraft::ReadPolicy;
+use openraft::rt::WatchReceiver;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 use vltava_model::{DirectoryId, ErrorCode};
@@ -17,8 +18,8 @@ use vltava_raft_store::{Position, StoredSnapshot, VoteRecord, VoterId};
 use vltava_transport::Dialer;
 
 use super::local_node::LocalNode;
-use super::network::{self, SNAPSHOT_CHUNK_BYTES};
-use super::{Raft, reverts, wire};
+use super::snapshot_transfer::{self, PartialSnapshot};
+use super::{Raft, network, reverts, wire};
 
 /// How many election timeouts a start waits for an active controller. After a power failure, the others may boot later.
 const WAIT_TIMEOUTS: u32 = 60;
@@ -65,13 +66,15 @@ impl SnapshotSources {
         let response =
             timeout(RESPONSE_TIMEOUT, client.fetch_snapshot(request)).await.map_err(unavailable)??;
         let mut chunks = response.into_inner();
-        let mut data = Vec::new();
+        let mut partial = PartialSnapshot::default();
         while let Some(chunk) = timeout(RESPONSE_TIMEOUT, chunks.message()).await.map_err(unavailable)?? {
             let chunk = wire::decode_chunk(chunk.body).map_err(unavailable)?;
-            data.extend_from_slice(&chunk.data);
-            if chunk.done {
-                let snapshot = StoredSnapshot { meta: chunk.meta, data };
-                return Ok(LeaderSnapshot { snapshot, vote: chunk.vote.into() });
+            let vote = chunk.vote.into();
+            if let Some(whole) = partial.add(chunk).map_err(unavailable)? {
+                return Ok(LeaderSnapshot {
+                    snapshot: StoredSnapshot { meta: whole.meta, data: whole.snapshot },
+                    vote,
+                });
             }
         }
         Err(unavailable("the snapshot is incomplete"))
@@ -90,8 +93,8 @@ pub(crate) async fn snapshot_chunks(
         .ok_or_else(|| invalid("a directory id must be 16 bytes"))?;
     let caller = VoterId::new(request.node_id, directory.get());
     // A leader that has lost its quorum still calls itself the leader.
-    let has_quorum = raft.ensure_linearizable().await.is_ok();
-    let metrics = raft.metrics().borrow().clone();
+    let has_quorum = raft.ensure_linearizable(ReadPolicy::ReadIndex).await.is_ok();
+    let metrics = raft.metrics().borrow_watched().clone();
     if !has_quorum || metrics.current_leader != Some(local.voter) {
         return Err(unavailable("it is not the active controller"));
     }
@@ -111,21 +114,9 @@ pub(crate) async fn snapshot_chunks(
     }
     let snapshot =
         raft.get_snapshot().await.map_err(unavailable)?.ok_or_else(|| unavailable("it has no snapshot"))?;
-    let data = snapshot.snapshot.get_ref();
-    let mut offset = 0;
-    // An empty chunk ends the snapshot.
-    let chunks = data.chunks(SNAPSHOT_CHUNK_BYTES as usize).chain([&[][..]]).map(|part| {
-        let chunk = InstallSnapshotRequest {
-            vote: metrics.vote,
-            meta: snapshot.meta.clone(),
-            offset,
-            data: part.to_vec(),
-            done: part.is_empty(),
-        };
-        offset += part.len() as u64;
-        RaftResponse { body: wire::encode_chunk(&chunk) }
-    });
-    Ok(chunks.map(Ok).collect())
+    Ok(snapshot_transfer::split(metrics.vote, snapshot)
+        .map(|chunk| Ok(RaftResponse { body: wire::encode_chunk(chunk) }))
+        .collect())
 }
 
 fn unavailable(why: impl ToString) -> Status {

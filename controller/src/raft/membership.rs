@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::ChangeMembers;
-use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::rt::WatchReceiver;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::time::Instant;
 use vltava_model::{ClusterId, DirectoryId, ErrorCode, NodeId};
@@ -16,7 +17,7 @@ use vltava_proto::levels;
 use vltava_proto::v1::{
     DescribeQuorumResponse, IdentifyRequest, IdentifyResponse, QuorumReplica, VoterIdentity,
 };
-use vltava_raft_store::{VoterId, VoterNode};
+use vltava_raft_store::{TypeConfig, VoterId, VoterNode};
 
 use super::local_node::LocalNode;
 use super::peers::Peers;
@@ -65,7 +66,7 @@ impl Members {
     }
 
     pub(super) fn metrics(&self) -> Metrics {
-        self.raft.metrics().borrow().clone()
+        self.raft.metrics().borrow_watched().clone()
     }
 
     pub(super) fn peers(&self) -> &Peers {
@@ -152,7 +153,7 @@ impl Members {
             return Ok(());
         }
         let moved = known.is_some();
-        if !moved && membership.learner_ids().count() >= OBSERVERS_MAX {
+        if !moved && membership.non_write_voter_ids().count() >= OBSERVERS_MAX {
             let text = format!(
                 "there are {OBSERVERS_MAX} observers: remove those that are gone with `vltava quorum remove`"
             );
@@ -311,7 +312,7 @@ impl Members {
             return Ok(());
         }
         // An observer: it lost its vote before, or never had one.
-        let learner = membership.learner_ids().find(|voter| is_target(&voter));
+        let learner = membership.non_write_voter_ids().find(|voter| is_target(&voter));
         let Some(learner) = learner else {
             if directory.is_some_and(|id| self.was_succeeded(VoterId::new(node.get(), id.get()))) {
                 return Ok(());
@@ -402,7 +403,7 @@ impl Members {
         change: ChangeMembers<VoterId, VoterNode>,
         retain: bool,
     ) -> Result<(), Refusal> {
-        // openraft has a removed leader step down only at its next tick. If it added itself as an observer until then, it would go
+        // openraft has a removed leader step down only after a delay. If it added itself as an observer until then, it would go
         // on leading without a vote.
         if self.metrics().membership_config.membership().get_node(&self.local.voter).is_none() {
             return Err(not_leader());
@@ -474,7 +475,7 @@ impl Members {
             leader_epoch: metrics.current_term,
             high_watermark: metrics.last_applied.map_or(0, |id| id.index),
             voters: membership.voter_ids().filter(|id| Some(*id) != successor).map(replica).collect(),
-            observers: membership.learner_ids().chain(successor).map(replica).collect(),
+            observers: membership.non_write_voter_ids().chain(successor).map(replica).collect(),
             describer_id: Some(self.local.voter.node),
             describer_directory_id: self.local.directory().to_wire(),
             describer_condition: None,
@@ -488,7 +489,7 @@ pub(crate) async fn controller_levels(
     local: &LocalNode,
     peers: &Peers,
 ) -> Vec<ControllerLevels> {
-    let metrics = raft.metrics().borrow().clone();
+    let metrics = raft.metrics().borrow_watched().clone();
     let membership = metrics.membership_config.membership();
     let is_voter = |member: VoterId| membership.voter_ids().any(|voter| voter == member);
     let others: Vec<_> = membership.nodes().filter(|(member, _)| **member != local.voter).collect();
@@ -524,17 +525,19 @@ pub(super) fn incoming_successor(metrics: &Metrics) -> Option<VoterId> {
     new.difference(old).find(|added| old.iter().any(|voter| voter.node == added.node)).copied()
 }
 
-fn refusal_of(error: RaftError<VoterId, ClientWriteError<VoterId, VoterNode>>) -> Refusal {
+fn refusal_of(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Refusal {
     match error {
-        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => not_leader(),
+        RaftError::APIError(
+            ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_),
+        ) => not_leader(),
         // Raft has stopped, possibly after it replicated the change.
         RaftError::Fatal(fatal) => {
             Refusal::new(ErrorCode::RequestTimedOut, format!("{fatal}; see `vltava quorum describe`"))
         }
         // A change that timed out can still be uncommitted when its client retries.
-        RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(
-            _,
-        ))) => busy(),
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(
+            ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
+        )) => busy(),
         RaftError::APIError(error) => invalid(error.to_string()),
     }
 }
@@ -573,8 +576,9 @@ mod tests {
 
     #[test]
     fn a_change_can_be_retried_unless_it_is_invalid() {
-        use openraft::error::{EmptyMembership, Fatal, InProgress};
-        let refused = |error: ChangeMembershipError<_>| refusal_of(RaftError::APIError(error.into())).code;
+        use openraft::errors::{EmptyMembership, Fatal, InProgress};
+        let refused =
+            |error: ChangeMembershipError<_, _, _>| refusal_of(RaftError::APIError(error.into())).code;
         assert_eq!(refused(InProgress { committed: None, membership_log_id: None }.into()), busy().code);
         assert_eq!(refused(EmptyMembership {}.into()), ErrorCode::InvalidRequest);
         assert_eq!(refusal_of(Fatal::Stopped.into()).code, ErrorCode::RequestTimedOut);

@@ -15,16 +15,20 @@ pub(crate) mod network;
 pub(crate) mod observer;
 pub(crate) mod peers;
 pub(crate) mod reverts;
+pub(crate) mod snapshot_transfer;
 pub(crate) mod succession;
 pub(crate) mod vote_claims;
 pub(crate) mod wire;
 
-use openraft::error::{Fatal, RaftError};
+use openraft::errors::RaftError;
 use openraft::raft::VoteRequest;
-use vltava_raft_store::{Position, RaftVote, TypeConfig, VoterId, VoterNode};
+use vltava_raft_store::{MachineStore, Position, TypeConfig, VoteRecord};
 
-pub(crate) type Raft = openraft::Raft<TypeConfig>;
-pub(crate) type Metrics = openraft::RaftMetrics<VoterId, VoterNode>;
+use crate::state_machine::MetadataStateMachine;
+
+pub(crate) type Raft = openraft::Raft<TypeConfig, MachineStore<MetadataStateMachine>>;
+pub(crate) type Metrics = openraft::RaftMetrics<TypeConfig>;
+pub(crate) type MetricsReceiver = openraft::type_config::alias::WatchReceiverOf<TypeConfig, Metrics>;
 
 /// The state of this controller's Raft log, as reported to its peers.
 pub(crate) struct LogStatus {
@@ -43,20 +47,12 @@ pub(crate) async fn log_status(raft: Raft) -> Option<LogStatus> {
     tokio::spawn(query).await.ok()?
 }
 
-/// The end of Raft's log; `None` before it is initialised. openraft reveals that only in vote responses, so
-/// this requests a vote that is never granted: for no term, from a candidate without a log.
+/// The end of Raft's log; `None` before it is initialised. openraft reveals that only in responses to candidates, so
+/// this requests a pre-vote, which changes nothing.
 ///
 /// # Errors
 /// Raft has stopped.
-#[expect(clippy::result_large_err, reason = "openraft's errors are large")]
-pub(crate) async fn last_log(raft: &Raft) -> Result<Option<Position>, Fatal<VoterId>> {
-    // An uninitialised Raft would accept that vote.
-    if !raft.is_initialized().await? {
-        return Ok(None);
-    }
-    match raft.vote(VoteRequest::new(RaftVote::default(), None)).await {
-        Ok(response) => Ok(response.last_log_id.map(Into::into)),
-        Err(RaftError::Fatal(fatal)) => Err(fatal),
-        Err(RaftError::APIError(never)) => match never {},
-    }
+pub(crate) async fn last_log(raft: &Raft) -> Result<Option<Position>, RaftError<TypeConfig>> {
+    let response = raft.pre_vote(VoteRequest::new(VoteRecord::default().into(), None)).await?;
+    Ok(response.last_log_id.map(Into::into))
 }

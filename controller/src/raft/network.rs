@@ -4,35 +4,32 @@
 //! A peer that refuses, or can't be reached, is `Unreachable`: openraft then waits before it tries again.
 //! Nothing here retries by itself, and nothing connects to this controller itself.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::AnyError;
-use openraft::error::{InstallSnapshotError, NetworkError, RPCError, RaftError, RemoteError, Unreachable};
-use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{Backoff, RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 use vltava_model::locking::MutexExt;
 use vltava_proto::v1::RaftRequest;
 use vltava_proto::v1::raft_client::RaftClient;
-use vltava_raft_store::{TypeConfig, VoterId, VoterNode};
+use vltava_raft_store::{RaftSnapshot, RaftVote, TypeConfig, VoterId, VoterNode};
 use vltava_transport::Dialer;
 
 use super::addresses::Addresses;
 use super::local_node::LocalNode;
-use super::reverts;
-use super::wire::{self, ChunkResponse, WireError};
+use super::wire::{self, ChunkResponse, Mismatch, WireError};
+use super::{reverts, snapshot_transfer};
 
 /// The largest message between controllers, in bytes: above the largest entry with room for its header.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
-/// Bytes of a snapshot in one message to a follower.
-pub(crate) const SNAPSHOT_CHUNK_BYTES: u64 = 1 << 20;
 
 /// The interval and the timeout of keepalive pings.
 pub(crate) const KEEPALIVE: Duration = Duration::from_secs(5);
@@ -67,11 +64,13 @@ pub(crate) struct Network {
     addresses: Arc<Addresses>,
     dialer: Dialer,
     channels: Arc<Mutex<BTreeMap<VoterId, (String, Channel)>>>,
+    /// Shared, because openraft has separate clients for entries, heartbeats and snapshots.
+    progress: Arc<Mutex<BTreeMap<VoterId, Progress>>>,
 }
 
 impl Network {
     pub(crate) fn new(local: Arc<LocalNode>, addresses: Arc<Addresses>, dialer: Dialer) -> Self {
-        Self { local, addresses, dialer, channels: Arc::default() }
+        Self { local, addresses, dialer, channels: Arc::default(), progress: Arc::default() }
     }
 
     /// The connection to a member that the membership has at `member_address`.
@@ -97,13 +96,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: VoterId, node: &VoterNode) -> PeerClient {
-        PeerClient {
-            network: self.clone(),
-            target,
-            member_address: node.address.clone(),
-            matched: None,
-            committed: None,
-        }
+        PeerClient { network: self.clone(), target, member_address: node.address.clone() }
     }
 }
 
@@ -114,13 +107,23 @@ pub(crate) struct PeerClient {
     target: VoterId,
     /// Its address in the membership.
     member_address: String,
-    /// The last index that the peer has acknowledged to this leader.
+}
+
+/// What this controller knows of a peer's log as the leader of one term.
+#[derive(Clone, Copy, Debug, Default)]
+struct Progress {
+    term: u64,
+    /// The last index that the peer has acknowledged.
     matched: Option<u64>,
     /// The last index that this leader has announced as committed.
     committed: Option<u64>,
 }
 
-type CallError<E> = RPCError<VoterId, VoterNode, RaftError<VoterId, E>>;
+impl Progress {
+    fn of(vote: RaftVote) -> Self {
+        Self { term: vote.leader_id.term, ..Self::default() }
+    }
+}
 
 #[derive(Debug, thiserror::Error)]
 enum CallFailure {
@@ -132,14 +135,16 @@ enum CallFailure {
     Wire(#[from] WireError),
     #[error("it lacks entries that it has acknowledged: its disk was reverted")]
     Reverted,
+    #[error("{0}")]
+    Mismatch(#[from] Mismatch),
 }
 
-impl<E: std::error::Error> From<CallFailure> for CallError<E> {
+impl From<CallFailure> for RPCError<TypeConfig> {
     fn from(failure: CallFailure) -> Self {
         match failure {
             // A backoff does not help with a malformed response, and the next request may succeed.
             CallFailure::Wire(error) => NetworkError::new(&error).into(),
-            other => Unreachable::new(&AnyError::error(other)).into(),
+            other => Unreachable::from_string(other).into(),
         }
     }
 }
@@ -152,19 +157,54 @@ enum Method {
 }
 
 impl PeerClient {
+    /// Raises the peer's progress to `seen`, and returns the result. A delayed call of an earlier term changes nothing.
+    fn advance(&self, seen: Progress) -> Progress {
+        let mut all = self.network.progress.locked();
+        let known = all.entry(self.target).or_default();
+        match seen.term.cmp(&known.term) {
+            Ordering::Less => return seen,
+            Ordering::Equal => {
+                known.matched = known.matched.max(seen.matched);
+                known.committed = known.committed.max(seen.committed);
+            }
+            Ordering::Greater => *known = seen,
+        }
+        *known
+    }
+
     /// An entry that the peer must still have. A later leader may have truncated uncommitted ones.
-    fn stored_index(&self, term: u64) -> Option<u64> {
+    fn stored_index(&self, Progress { term, matched, committed }: Progress) -> Option<u64> {
         let local = &self.network.local;
         let recorded = reverts::stored_index(&local.published.image(), self.target);
-        self.matched
-            .min(self.committed)
-            .max(recorded.filter(|_| !local.reverts.accepts_reverted_voters(term)))
+        matched.min(committed).max(recorded.filter(|_| !local.reverts.accepts_reverted_voters(term)))
+    }
+
+    /// Returns the peer's vote. It has installed the snapshot unless that is higher.
+    async fn send_snapshot(
+        &self,
+        vote: RaftVote,
+        snapshot: RaftSnapshot,
+        option: &RPCOption,
+    ) -> Result<RaftVote, CallFailure> {
+        let progress = self.advance(Progress::of(vote));
+        let last = snapshot.meta.last_log_id;
+        for chunk in snapshot_transfer::split(vote, snapshot) {
+            let body =
+                self.call(Method::InstallSnapshot, progress, wire::encode_chunk(chunk), option).await?;
+            match wire::decode_chunk_response(body)? {
+                ChunkResponse::Received(theirs) if RaftVote::from(theirs) > vote => return Ok(theirs.into()),
+                ChunkResponse::Received(_) => {}
+                ChunkResponse::Mismatch(mismatch) => return Err(mismatch.into()),
+            }
+        }
+        self.advance(Progress { matched: last.map(|id| id.index), ..progress });
+        Ok(vote)
     }
 
     async fn call(
-        &mut self,
+        &self,
         method: Method,
-        term: u64,
+        progress: Progress,
         body: Bytes,
         option: &RPCOption,
     ) -> Result<Bytes, CallFailure> {
@@ -183,7 +223,7 @@ impl PeerClient {
             target_directory_id: self.target.directory.to_be_bytes().to_vec().into(),
             body,
             sender_incarnation_id: local.incarnation.to_wire(),
-            target_stored_index: self.stored_index(term),
+            target_stored_index: self.stored_index(progress),
         });
         request.set_timeout(option.hard_ttl());
         let response = async {
@@ -193,7 +233,7 @@ impl PeerClient {
                 Method::InstallSnapshot => client.install_snapshot(request).await,
             }
         };
-        // openraft drops a call at its hard limit as well, but not every call.
+        // openraft does not drop a call at its hard limit.
         match tokio::time::timeout(option.hard_ttl(), response).await {
             Ok(response) => Ok(response?.into_inner().body),
             Err(_) => Err(Status::deadline_exceeded("no answer in time").into()),
@@ -201,57 +241,55 @@ impl PeerClient {
     }
 }
 
-impl RaftNetwork<TypeConfig> for PeerClient {
+impl RaftNetworkV2<TypeConfig> for PeerClient {
+    type SnapshotData = Vec<u8>;
+
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<VoterId>, CallError<openraft::error::Infallible>> {
-        self.committed = self.committed.max(rpc.leader_commit.map(|id| id.index));
-        let term = rpc.vote.leader_id.term;
-        let body = self.call(Method::AppendEntries, term, wire::encode_append(&rpc), &option).await?;
-        let response = wire::decode_append_reply(body).map_err(CallFailure::from)?;
-        let previous = rpc.prev_log_id.map(|id| id.index);
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let committed = rpc.leader_commit.map(|id| id.index);
+        let progress = self.advance(Progress { committed, ..Progress::of(rpc.vote) });
+        let body = self.call(Method::AppendEntries, progress, wire::encode_append(&rpc), &option).await?;
+        let response = wire::decode_append_reply(body, &rpc).map_err(CallFailure::from)?;
         match &response {
-            AppendEntriesResponse::Success => {
-                self.matched = self.matched.max(rpc.entries.last().map(|it| it.log_id.index).or(previous));
+            Ok(last) => {
+                self.advance(Progress { matched: last.map(|id| id.index), ..progress });
             }
             // openraft asserts that a follower's log never goes backwards.
-            AppendEntriesResponse::Conflict if self.matched.is_some() && previous <= self.matched => {
+            Err(AppendError::Conflict { log_id, .. }) if Some(log_id.index) <= progress.matched => {
                 return Err(CallFailure::Reverted.into());
             }
-            _ => {}
+            Err(_) => {}
         }
         Ok(response)
     }
 
     async fn vote(
         &mut self,
-        rpc: VoteRequest<VoterId>,
+        rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<VoterId>, CallError<openraft::error::Infallible>> {
-        let body = self.call(Method::Vote, rpc.vote.leader_id.term, wire::encode_vote(&rpc), &option).await?;
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        let body = self.call(Method::Vote, Progress::of(rpc.vote), wire::encode_vote(&rpc), &option).await?;
         Ok(wire::decode_vote_reply(body).map_err(CallFailure::from)?)
     }
 
-    async fn install_snapshot(
+    async fn full_snapshot(
         &mut self,
-        rpc: InstallSnapshotRequest<TypeConfig>,
+        vote: RaftVote,
+        snapshot: RaftSnapshot,
+        cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
-    ) -> Result<InstallSnapshotResponse<VoterId>, CallError<InstallSnapshotError>> {
-        let term = rpc.vote.leader_id.term;
-        let body = self.call(Method::InstallSnapshot, term, wire::encode_chunk(&rpc), &option).await?;
-        match wire::decode_chunk_response(body).map_err(CallFailure::from)? {
-            ChunkResponse::Received(vote) => Ok(InstallSnapshotResponse { vote }),
-            ChunkResponse::Mismatch(mismatch) => {
-                let error = RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch));
-                Err(RemoteError::new(self.target, error).into())
-            }
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        tokio::select! {
+            closed = cancel => Err(closed.into()),
+            theirs = self.send_snapshot(vote, snapshot, &option) => Ok(SnapshotResponse::new(theirs.map_err(RPCError::from)?)),
         }
     }
 
-    fn backoff(&self) -> Backoff {
+    fn backoff(&self) -> Option<Backoff> {
         let mut backoff = vltava_model::Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
-        Backoff::new(std::iter::repeat_with(move || backoff.next_delay()))
+        Some(Backoff::new(std::iter::repeat_with(move || backoff.next_delay())))
     }
 }

@@ -12,6 +12,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use openraft::rt::WatchReceiver;
 use tokio::sync::watch;
 use vltava_proto::v1::IdentifyResponse;
 
@@ -39,7 +40,7 @@ pub(crate) async fn run(
     let mut leaderless_checks = 0;
     loop {
         vltava_threads::next_tick(CHECK_INTERVAL).await;
-        let metrics = raft.metrics().borrow().clone();
+        let metrics = raft.metrics().borrow_watched().clone();
         if metrics.running_state.is_err() {
             return None;
         }

@@ -6,10 +6,10 @@
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use openraft::LogId;
+use openraft::rt::WatchReceiver;
 use vltava_metadata::Image;
 use vltava_model::seeded::{SeededBug, seeded};
-use vltava_raft_store::VoterId;
+use vltava_raft_store::{RaftLogId, VoterId};
 
 use super::{Raft, last_log};
 
@@ -31,7 +31,7 @@ impl RevertState {
 
     /// Whether this controller's log reaches the entry that a caller knows it to have stored.
     pub(crate) async fn check_own_log(&self, raft: &Raft, stored_index: Option<u64>) -> bool {
-        let seen = raft.metrics().borrow().last_log_index;
+        let seen = raft.metrics().borrow_watched().last_log_index;
         // The metrics may lag behind an acknowledgement. If Raft has stopped, the call fails anyway.
         let is_reverted = seen < stored_index
             && last_log(raft).await.is_ok_and(|last| last.map(|last| last.index) < stored_index);
@@ -87,7 +87,7 @@ pub(crate) fn stored_index(image: &Image, voter: VoterId) -> Option<u64> {
 
 /// Whether a log with `entry` cannot also have the `committed` one. A leader has such a log only if most voters were
 /// reverted, and have elected it without the others.
-pub(crate) fn contradicts(entry: LogId<VoterId>, committed: LogId<VoterId>) -> bool {
+pub(crate) fn contradicts(entry: RaftLogId, committed: RaftLogId) -> bool {
     let terms = entry.leader_id.term.cmp(&committed.leader_id.term);
     let indexes = entry.index.cmp(&committed.index);
     terms.is_ne() && terms != indexes
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn an_entry_contradicts_a_committed_one_if_their_terms_and_indexes_are_in_different_orders() {
-        let id = |term, index| LogId::new(openraft::CommittedLeaderId::new(term, VoterId::new(1, 1)), index);
+        let id = |term, index| vltava_raft_store::Position { term, index }.into();
         for (term, index) in [(4, 9), (5, 9), (5, 10), (5, 11), (6, 11)] {
             assert!(!contradicts(id(term, index), id(5, 10)), "{term} {index}");
         }

@@ -4,15 +4,11 @@
 //! snapshot chunks follow raw, as the log stores them. Malformed bytes from a peer never cause a panic.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use openraft::error::SnapshotMismatch;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, VoteRequest, VoteResponse,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult, VoteRequest, VoteResponse};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use vltava_raft_store::{
-    LogEntry, Position, RaftSnapshotMeta, RaftVote, TypeConfig, VoteRecord, VoterId, decode_entry,
-    encode_entry,
+    LogEntry, Position, RaftVote, SnapshotMetaRecord, TypeConfig, VoteRecord, decode_entry, encode_entry,
 };
 
 /// The largest header, in bytes: far above what the largest AppendEntries call needs.
@@ -44,7 +40,7 @@ struct VoteHeader {
 #[derive(Serialize, Deserialize)]
 struct SnapshotHeader {
     vote: VoteRecord,
-    meta: RaftSnapshotMeta,
+    meta: SnapshotMetaRecord,
     offset: u64,
     done: bool,
 }
@@ -52,7 +48,6 @@ struct SnapshotHeader {
 #[derive(Serialize, Deserialize)]
 enum AppendReply {
     Success,
-    Partial(Option<Position>),
     Conflict,
     HigherVote(VoteRecord),
 }
@@ -64,19 +59,37 @@ struct VoteReply {
     last: Option<Position>,
 }
 
-#[derive(Serialize, Deserialize)]
-enum SnapshotReply {
-    Received(VoteRecord),
-    /// The receiver expects another offset: restart the snapshot.
-    Mismatch(SnapshotMismatch),
+/// A part of a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Chunk {
+    pub vote: RaftVote,
+    pub meta: SnapshotMetaRecord,
+    pub offset: u64,
+    pub data: Bytes,
+    /// Whether it is the last.
+    pub done: bool,
 }
 
-/// The response to a snapshot chunk.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ChunkResponse {
     /// With the receiver's vote.
-    Received(RaftVote),
-    /// It wants the snapshot from its beginning.
-    Mismatch(SnapshotMismatch),
+    Received(VoteRecord),
+    Mismatch(Mismatch),
+}
+
+/// The receiver lacks the bytes before a chunk, and wants the snapshot from its beginning.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("the first {} bytes of snapshot {} have not arrived", got.offset, got.id)]
+pub(crate) struct Mismatch {
+    pub expect: ChunkPosition,
+    pub got: ChunkPosition,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ChunkPosition {
+    /// The snapshot's id.
+    pub id: String,
+    pub offset: u64,
 }
 
 fn frame(header: &impl Serialize, raw: &[&[u8]]) -> Bytes {
@@ -154,72 +167,70 @@ pub(crate) fn decode_append(body: Bytes) -> Result<AppendEntriesRequest<TypeConf
     })
 }
 
-pub(crate) fn encode_append_reply(reply: &AppendEntriesResponse<VoterId>) -> Bytes {
+pub(crate) fn encode_append_reply(reply: &AppendResult<TypeConfig>) -> Bytes {
     let reply = match reply {
-        AppendEntriesResponse::Success => AppendReply::Success,
-        AppendEntriesResponse::PartialSuccess(last) => AppendReply::Partial(last.map(Into::into)),
-        AppendEntriesResponse::Conflict => AppendReply::Conflict,
-        AppendEntriesResponse::HigherVote(vote) => AppendReply::HigherVote((*vote).into()),
+        Ok(_) => AppendReply::Success,
+        Err(AppendError::Conflict { .. }) => AppendReply::Conflict,
+        Err(AppendError::HigherVote(vote)) => AppendReply::HigherVote((*vote).into()),
     };
     frame(&reply, &[])
 }
 
-pub(crate) fn decode_append_reply(body: Bytes) -> Result<AppendEntriesResponse<VoterId>, WireError> {
+/// The positions of a reply are those of its request.
+pub(crate) fn decode_append_reply(
+    body: Bytes,
+    request: &AppendEntriesRequest<TypeConfig>,
+) -> Result<AppendResult<TypeConfig>, WireError> {
     Ok(match unframe_plain(body)? {
-        AppendReply::Success => AppendEntriesResponse::Success,
-        AppendReply::Partial(last) => AppendEntriesResponse::PartialSuccess(last.map(Into::into)),
-        AppendReply::Conflict => AppendEntriesResponse::Conflict,
-        AppendReply::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote.into()),
+        AppendReply::Success => Ok(request.last_log_id()),
+        AppendReply::Conflict => {
+            let log_id = request.prev_log_id.ok_or_else(|| error("a conflict before the first entry"))?;
+            Err(AppendError::Conflict { log_id, hint: None })
+        }
+        AppendReply::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
     })
 }
 
-pub(crate) fn encode_vote(rpc: &VoteRequest<VoterId>) -> Bytes {
+pub(crate) fn encode_vote(rpc: &VoteRequest<TypeConfig>) -> Bytes {
     frame(&VoteHeader { vote: rpc.vote.into(), last: rpc.last_log_id.map(Into::into) }, &[])
 }
 
-pub(crate) fn decode_vote(body: Bytes) -> Result<VoteRequest<VoterId>, WireError> {
+pub(crate) fn decode_vote(body: Bytes) -> Result<VoteRequest<TypeConfig>, WireError> {
     let header: VoteHeader = unframe_plain(body)?;
-    Ok(VoteRequest { vote: header.vote.into(), last_log_id: header.last.map(Into::into) })
+    Ok(VoteRequest::new(header.vote.into(), header.last.map(Into::into)))
 }
 
-pub(crate) fn encode_vote_reply(reply: &VoteResponse<VoterId>) -> Bytes {
+pub(crate) fn encode_vote_reply(reply: &VoteResponse<TypeConfig>) -> Bytes {
     let vote = reply.vote.into();
     let granted = reply.vote_granted;
     frame(&VoteReply { vote, granted, last: reply.last_log_id.map(Into::into) }, &[])
 }
 
-pub(crate) fn decode_vote_reply(body: Bytes) -> Result<VoteResponse<VoterId>, WireError> {
+pub(crate) fn decode_vote_reply(body: Bytes) -> Result<VoteResponse<TypeConfig>, WireError> {
     let VoteReply { vote, granted, last } = unframe_plain(body)?;
     Ok(VoteResponse { vote: vote.into(), vote_granted: granted, last_log_id: last.map(Into::into) })
 }
 
-pub(crate) fn encode_chunk(rpc: &InstallSnapshotRequest<TypeConfig>) -> Bytes {
-    let header =
-        SnapshotHeader { vote: rpc.vote.into(), meta: rpc.meta.clone(), offset: rpc.offset, done: rpc.done };
-    frame(&header, &[&rpc.data])
+pub(crate) fn encode_chunk(chunk: Chunk) -> Bytes {
+    let Chunk { vote, meta, offset, data, done } = chunk;
+    frame(&SnapshotHeader { vote: vote.into(), meta, offset, done }, &[&data])
 }
 
-pub(crate) fn decode_chunk(body: Bytes) -> Result<InstallSnapshotRequest<TypeConfig>, WireError> {
-    let (header, data) = unframe::<SnapshotHeader>(body)?;
-    let SnapshotHeader { vote, meta, offset, done } = header;
-    Ok(InstallSnapshotRequest { vote: vote.into(), meta, offset, data: data.into(), done })
+pub(crate) fn decode_chunk(body: Bytes) -> Result<Chunk, WireError> {
+    let (SnapshotHeader { vote, meta, offset, done }, data) = unframe(body)?;
+    // openraft would panic.
+    if meta.last_log_id.is_some_and(|last| last.leader_id.term > vote.term) {
+        return Err(error("the snapshot is of a later term than its sender"));
+    }
+    Ok(Chunk { vote: vote.into(), meta, offset, data, done })
 }
 
-pub(crate) fn encode_chunk_response(response: ChunkResponse) -> Bytes {
-    frame(
-        &match response {
-            ChunkResponse::Received(vote) => SnapshotReply::Received(vote.into()),
-            ChunkResponse::Mismatch(mismatch) => SnapshotReply::Mismatch(mismatch),
-        },
-        &[],
-    )
+pub(crate) fn encode_chunk_response(response: &ChunkResponse) -> Bytes {
+    frame(response, &[])
 }
 
 pub(crate) fn decode_chunk_response(body: Bytes) -> Result<ChunkResponse, WireError> {
-    Ok(match unframe_plain(body)? {
-        SnapshotReply::Received(vote) => ChunkResponse::Received(vote.into()),
-        SnapshotReply::Mismatch(mismatch) => ChunkResponse::Mismatch(mismatch),
-    })
+    unframe_plain(body)
 }
 
 /// Tries every decoder on a body, and returns how many accepted it.
@@ -227,7 +238,7 @@ pub(crate) fn decode_chunk_response(body: Bytes) -> Result<ChunkResponse, WireEr
 pub fn decode_any(body: Bytes) -> usize {
     let accepted = [
         decode_append(body.clone()).is_ok(),
-        decode_append_reply(body.clone()).is_ok(),
+        unframe_plain::<AppendReply>(body.clone()).is_ok(),
         decode_vote(body.clone()).is_ok(),
         decode_vote_reply(body.clone()).is_ok(),
         decode_chunk(body.clone()).is_ok(),
@@ -240,7 +251,7 @@ pub fn decode_any(body: Bytes) -> usize {
 mod tests {
     use super::*;
     use openraft::EntryPayload;
-    use vltava_raft_store::{Command, RaftEntry};
+    use vltava_raft_store::{Command, RaftEntry, RaftSnapshotMeta, VoterId};
 
     fn vote() -> RaftVote {
         VoteRecord { term: 7, voted_for: Some(VoterId::new(2, 5)), committed: true }.into()
@@ -299,7 +310,7 @@ mod tests {
 
     #[test]
     fn votes_chunks_and_responses_round_trip() {
-        let request = VoteRequest { vote: vote(), last_log_id: None };
+        let request = VoteRequest::new(vote(), None);
         assert_eq!(decode_vote(encode_vote(&request)).unwrap(), request);
         let reply = VoteResponse {
             vote: vote(),
@@ -307,24 +318,26 @@ mod tests {
             last_log_id: Some(Position { term: 1, index: 2 }.into()),
         };
         assert_eq!(decode_vote_reply(encode_vote_reply(&reply)).unwrap(), reply);
-        let chunk = InstallSnapshotRequest::<TypeConfig> {
-            vote: vote(),
-            meta: RaftSnapshotMeta { snapshot_id: "s".into(), ..RaftSnapshotMeta::default() },
-            offset: 1 << 20,
-            data: vec![1, 2, 3],
-            done: true,
+        let chunk = |term| {
+            let meta = RaftSnapshotMeta {
+                last_log_id: Some(Position { term, index: 9 }.into()),
+                ..Default::default()
+            };
+            let meta = SnapshotMetaRecord::new(&meta, &[]);
+            Chunk { vote: vote(), meta, offset: 1 << 20, data: Bytes::from_static(&[1, 2, 3]), done: true }
         };
-        assert_eq!(decode_chunk(encode_chunk(&chunk)).unwrap(), chunk);
+        assert_eq!(decode_chunk(encode_chunk(chunk(7))).unwrap(), chunk(7));
+        assert!(decode_chunk(encode_chunk(chunk(8))).is_err());
+        let request = append();
         let responses = [
-            AppendEntriesResponse::Success,
-            AppendEntriesResponse::PartialSuccess(None),
-            AppendEntriesResponse::Conflict,
-            AppendEntriesResponse::HigherVote(vote()),
+            Ok(Some(Position { term: 7, index: 43 }.into())),
+            Err(AppendError::Conflict { log_id: request.prev_log_id.unwrap(), hint: None }),
+            Err(AppendError::HigherVote(vote())),
         ];
         for response in responses {
-            assert_eq!(decode_append_reply(encode_append_reply(&response)).unwrap(), response);
+            assert_eq!(decode_append_reply(encode_append_reply(&response), &request).unwrap(), response);
         }
-        let received = decode_chunk_response(encode_chunk_response(ChunkResponse::Received(vote()))).unwrap();
-        assert!(matches!(received, ChunkResponse::Received(it) if it == vote()));
+        let received = ChunkResponse::Received(vote().into());
+        assert_eq!(decode_chunk_response(encode_chunk_response(&received)).unwrap(), received);
     }
 }

@@ -5,16 +5,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::LogId;
-use openraft::error::{Fatal, InstallSnapshotError, RaftError};
-use openraft::raft::AppendEntriesResponse;
+use openraft::raft::AppendError;
+use openraft::rt::WatchReceiver;
 use tonic::{Request, Response, Status};
 use vltava_model::locking::MutexExt;
 use vltava_model::{ClusterId, DirectoryId, ErrorCode, IncarnationId};
 use vltava_proto::status;
 use vltava_proto::v1::raft_server::Raft as RaftService;
 use vltava_proto::v1::{FetchSnapshotRequest, RaftRequest, RaftResponse};
-use vltava_raft_store::{RaftVote, VoterId};
+use vltava_raft_store::{RaftLogId, RaftVote, VoterId};
 
 use super::authorisation::{Operation, admit};
 use crate::identity::Identity;
@@ -23,6 +22,7 @@ use crate::raft::Raft;
 use crate::raft::leadership::LeaderContact;
 use crate::raft::local_node::LocalNode;
 use crate::raft::peers::Peers;
+use crate::raft::snapshot_transfer::PartialSnapshot;
 use crate::raft::wire::{self, ChunkResponse, WireError};
 use crate::raft::{log_repair, reverts};
 
@@ -37,6 +37,7 @@ pub(crate) struct Server {
     pub leader_contact: LeaderContact,
     pub identity: Arc<Mutex<Identity>>,
     pub fatal: FatalHook,
+    pub partial_snapshot: Arc<Mutex<PartialSnapshot>>,
 }
 
 type RaftResult = Result<Response<RaftResponse>, Status>;
@@ -53,7 +54,7 @@ fn respond(body: Bytes) -> RaftResult {
     Ok(Response::new(RaftResponse { body }))
 }
 
-fn stopped(error: &Fatal<VoterId>) -> Status {
+fn stopped(error: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("Raft has stopped: {error}"))
 }
 
@@ -97,7 +98,7 @@ impl Server {
     /// original votes for another candidate.
     async fn check_process(&self, sender: VoterId, incarnation_id: &[u8]) -> Result<(), Status> {
         let addresses = self.peers.addresses();
-        let membership = self.raft.metrics().borrow().membership_config.clone();
+        let membership = self.raft.metrics().borrow_watched().membership_config.clone();
         // A candidate of release 0.5.0 names no process, and one that this log does not know yet has no address.
         let (Some(process), Some(node)) =
             (IncarnationId::from_slice(incarnation_id), membership.membership().get_node(&sender))
@@ -125,12 +126,12 @@ impl Server {
         &self,
         sender: VoterId,
         vote: &RaftVote,
-        mut sent: impl Iterator<Item = LogId<VoterId>>,
+        mut sent: impl Iterator<Item = RaftLogId>,
     ) -> Result<(), Status> {
         let metrics = self.raft.metrics();
-        let seen = metrics.borrow();
+        let seen = metrics.borrow_watched();
         // A deposed leader may lack committed entries, and Raft refuses it.
-        let committed = seen.last_applied.filter(|_| vote.leader_id.term >= seen.current_term);
+        let committed = seen.local_committed.filter(|_| vote.leader_id.term >= seen.current_term);
         drop(seen);
         let is_contradicted =
             committed.is_some_and(|committed| sent.any(|entry| reverts::contradicts(entry, committed)));
@@ -144,7 +145,7 @@ impl Server {
     }
 
     fn check_vote(&self, sender: VoterId, vote: &RaftVote) -> Result<(), Status> {
-        match vote.leader_id.voted_for == Some(sender) {
+        match vote.leader_id.voted_for == sender {
             true => self.mark_used(),
             false => Err(invalid(format!("controller {sender} sent a vote that is not its own: {vote}"))),
         }
@@ -183,11 +184,8 @@ impl RaftService for Server {
         self.check_vote(sender, &rpc.vote)?;
         let entries = rpc.entries.iter().map(|entry| entry.log_id);
         self.check_history(sender, &rpc.vote, rpc.prev_log_id.into_iter().chain(entries))?;
-        let reply = self.raft.append_entries(rpc).await.map_err(|error| match error {
-            RaftError::Fatal(fatal) => stopped(&fatal),
-            RaftError::APIError(never) => match never {},
-        })?;
-        if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
+        let reply = self.raft.append_entries(rpc).await.map_err(stopped)?;
+        if !matches!(reply, Err(AppendError::HigherVote(_))) {
             self.leader_contact.record();
         }
         respond(wire::encode_append_reply(&reply))
@@ -200,10 +198,7 @@ impl RaftService for Server {
         self.check_process(sender, &request.sender_incarnation_id).await?;
         let rpc = wire::decode_vote(request.body).map_err(malformed)?;
         self.check_vote(sender, &rpc.vote)?;
-        let reply = self.raft.vote(rpc).await.map_err(|error| match error {
-            RaftError::Fatal(fatal) => stopped(&fatal),
-            RaftError::APIError(never) => match never {},
-        })?;
+        let reply = self.raft.vote(rpc).await.map_err(stopped)?;
         respond(wire::encode_vote_reply(&reply))
     }
 
@@ -214,14 +209,22 @@ impl RaftService for Server {
         let rpc = wire::decode_chunk(request.body).map_err(malformed)?;
         self.check_vote(sender, &rpc.vote)?;
         self.check_history(sender, &rpc.vote, rpc.meta.last_log_id.into_iter())?;
-        let reply = match self.raft.install_snapshot(rpc).await {
-            Ok(reply) => ChunkResponse::Received(reply.vote),
-            Err(RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch))) => {
-                ChunkResponse::Mismatch(mismatch)
+        let vote = rpc.vote;
+        let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
+        // A deposed leader must not disturb the transfer of its successor.
+        if own > vote {
+            return respond(wire::encode_chunk_response(&ChunkResponse::Received(own.into())));
+        }
+        let added = self.partial_snapshot.locked().add(rpc);
+        let reply = match added {
+            Ok(Some(snapshot)) => {
+                let installed = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
+                ChunkResponse::Received(installed.vote.into())
             }
-            Err(RaftError::Fatal(fatal)) => return Err(stopped(&fatal)),
+            Ok(None) => ChunkResponse::Received(own.into()),
+            Err(mismatch) => ChunkResponse::Mismatch(mismatch),
         };
         self.leader_contact.record();
-        respond(wire::encode_chunk_response(reply))
+        respond(wire::encode_chunk_response(&reply))
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use openraft::error::{Fatal, RaftError};
+use openraft::errors::{ClientWriteError, Fatal, RaftError};
 use prost::Message;
 use rand::RngExt;
 use tokio::sync::{mpsc, watch};
@@ -267,9 +267,8 @@ impl Writer {
         let entry = MetadataEntry { base_offset: base.get(), records };
         let command = Command(Bytes::from(entry.encode_to_vec()));
         let raft = self.raft.clone();
-        // openraft returns the same error for an entry that it never appended and for one that it truncated
-        // later. The second may exist on another controller and still be committed. So an entry is proposed
-        // only while Raft leads, and any error after that leaves the outcome unknown.
+        // An entry that a later leader truncates may exist on another controller and still be committed. So an entry is
+        // proposed only while Raft leads in this term, and any error after that leaves the outcome unknown.
         if !is_leader(&raft, self.local.voter, term).await {
             return Err(self.not_active());
         }
@@ -283,7 +282,7 @@ impl Writer {
                         Ok(written) if ApplyOutcome::from_bytes(&written.data.outcome) == ApplyOutcome::Applied => Ok(()),
                         // Refused when it was applied, by every node: another leader came in between.
                         Ok(_) => Err(self.not_active()),
-                        Err(error) if error.forward_to_leader().is_some() => Err(QueueError::OutcomeUnknown),
+                        Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_))) => Err(QueueError::OutcomeUnknown),
                         // This controller is shutting down.
                         Err(RaftError::Fatal(Fatal::Stopped)) => Err(QueueError::OutcomeUnknown),
                         Err(error) => {
@@ -310,7 +309,7 @@ impl Writer {
 /// Whether Raft would append an entry of this term now.
 async fn is_leader(raft: &Raft, me: VoterId, term: u64) -> bool {
     let is_mine = move |vote: &RaftVote| {
-        vote.is_committed() && vote.leader_id.term == term && vote.leader_id.voted_for == Some(me)
+        vote.is_committed() && vote.leader_id.term == term && vote.leader_id.voted_for == me
     };
     raft.with_raft_state(move |state| is_mine(state.vote_ref())).await.unwrap_or(false)
 }

@@ -3,23 +3,19 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use openraft::error::{Infallible, InstallSnapshotError, RPCError, RaftError};
-use openraft::network::{RPCOption, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
-};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
+use openraft::rt::WatchReceiver;
 use openraft::{EntryPayload, ServerState};
 use vltava_model::{IncarnationId, NodeId};
-use vltava_raft_store::{Position, RaftEntry, TypeConfig, VoteRecord, VoterNode};
+use vltava_raft_store::{Position, RaftEntry, RaftSnapshot, TypeConfig, VoteRecord, VoterNode};
 use vltava_storage::MemoryStorage;
 use vltava_transport::Dialer;
 
 use super::*;
 use crate::metadata_directory;
 use crate::raft::addresses::Addresses;
-
-type Failure<E> = RPCError<VoterId, VoterNode, RaftError<VoterId, E>>;
 
 /// Peers that elect this controller, and never respond to AppendEntries.
 struct Voters;
@@ -32,28 +28,32 @@ impl RaftNetworkFactory<TypeConfig> for Voters {
     }
 }
 
-impl RaftNetwork<TypeConfig> for Voters {
+impl RaftNetworkV2<TypeConfig> for Voters {
+    type SnapshotData = Vec<u8>;
+
     async fn append_entries(
         &mut self,
         _: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<VoterId>, Failure<Infallible>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         std::future::pending().await
     }
 
     async fn vote(
         &mut self,
-        request: VoteRequest<VoterId>,
+        request: VoteRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<VoteResponse<VoterId>, Failure<Infallible>> {
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         Ok(VoteResponse { vote: request.vote, vote_granted: true, last_log_id: request.last_log_id })
     }
 
-    async fn install_snapshot(
+    async fn full_snapshot(
         &mut self,
-        _: InstallSnapshotRequest<TypeConfig>,
+        _: RaftVote,
+        _: RaftSnapshot,
+        _: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
-    ) -> Result<InstallSnapshotResponse<VoterId>, Failure<InstallSnapshotError>> {
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         std::future::pending().await
     }
 }
@@ -78,7 +78,12 @@ async fn writer() -> Writer {
         reverts: Arc::default(),
         duplicate_seen_at: Arc::default(),
     });
-    let config = openraft::Config { enable_elect: false, ..openraft::Config::default() };
+    // The leader accepts entries only during its lease, which no peer renews.
+    let config = openraft::Config {
+        enable_elect: false,
+        election_timeout_max: 600_000,
+        ..openraft::Config::default()
+    };
     let raft = Raft::new(me, Arc::new(config), Voters, directory.opened.log, directory.opened.machine)
         .await
         .unwrap();
@@ -113,8 +118,8 @@ async fn the_outcome_of_a_truncated_entry_is_unknown() {
     let raft = writer.raft.clone();
     let wait = raft.wait(Some(Duration::from_secs(20)));
     wait.state(ServerState::Leader, "it is elected").await.unwrap();
-    let term = raft.metrics().borrow().current_term;
-    let before = raft.metrics().borrow().last_log_index;
+    let term = raft.metrics().borrow_watched().current_term;
+    let before = raft.metrics().borrow_watched().last_log_index;
     let (leader_state, seen) = watch::channel(LeaderState { term, leadership: Leadership::Leading });
     writer.leader_state = seen;
 
@@ -132,7 +137,7 @@ async fn the_outcome_of_a_truncated_entry_is_unknown() {
             entries: vec![entry],
             leader_commit: None,
         };
-        assert!(matches!(raft.append_entries(request).await.unwrap(), AppendEntriesResponse::Success));
+        raft.append_entries(request).await.unwrap().unwrap();
     };
     let feature = || vec![vltava_metadata::record::feature("f", 1)];
     let (outcome, ()) = tokio::join!(writer.commit(term, MetadataOffset::new(0), feature()), depose);

@@ -7,7 +7,7 @@ use openraft::storage::{RaftLogStorage, RaftLogStorageExt, RaftSnapshotBuilder, 
 
 use super::*;
 use crate::open::open;
-use crate::testing::{KeyValueMachine, command, files, options_for, position};
+use crate::testing::{KeyValueMachine, apply, command, files, options_for, position};
 use crate::types::{RaftVote, VoterId};
 
 async fn stopped_node(engine: LogEngine, directory: &Path) {
@@ -16,7 +16,7 @@ async fn stopped_node(engine: LogEngine, directory: &Path) {
     let entries: Vec<_> = (0..30).map(|index| command(4, index, format!("a{index}=1"))).collect();
     opened.log.blocking_append(entries.clone()).await.unwrap();
     opened.log.save_committed(Some(position(4, 20).into())).await.unwrap();
-    opened.machine.apply(entries.into_iter().take(11)).await.unwrap();
+    apply(&mut opened.machine, entries.into_iter().take(11)).await.unwrap();
     opened.machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
     opened.log.purge(position(4, 5).into()).await.unwrap();
     assert!(matches!(inspect(directory), Err(OpenError::InUse { .. })), "the node is running");

@@ -4,20 +4,21 @@
 //! applied position cannot diverge: both are in the snapshot file, or both are replayed. An error here is
 //! fatal: a state machine that skipped an entry must never serve or lead again.
 
-use std::io::{self, Cursor};
+use std::fmt::Display;
+use std::io;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
-use openraft::{AnyError, EntryPayload, ErrorSubject, ErrorVerb, OptionalSend, Snapshot, StorageIOError};
+use futures_util::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend};
 use vltava_storage::is_full;
 
 use crate::failure::FailureReporter;
 use crate::snapshot_store::{SnapshotStore, StoredSnapshot};
 use crate::space_wait::RETRY_INTERVAL;
 use crate::types::{
-    ApplyResult, Position, RaftEntry, RaftLogId, RaftMembership, RaftSnapshotMeta, RaftStorageError,
-    TypeConfig,
+    ApplyResult, Position, RaftEntry, RaftLogId, RaftMembership, RaftSnapshot, RaftSnapshotMeta, TypeConfig,
 };
 
 /// A committed command could not be applied. The process must stop: its state is no longer what the log says.
@@ -101,22 +102,23 @@ impl<M: StateMachine> MachineStore<M> {
         Ok(Self { machine, applied, membership, snapshots, failure })
     }
 
-    #[expect(clippy::result_large_err, reason = "openraft's traits want their error by value")]
-    fn apply_one(&mut self, entry: RaftEntry) -> Result<ApplyResult, RaftStorageError> {
+    fn apply_one(&mut self, entry: RaftEntry) -> io::Result<ApplyResult> {
         let index = entry.log_id.index;
         // Also checks the first entry after a snapshot. The very first entry is not checked: tests may start
         // at any index.
         if self.applied.is_some_and(|applied| applied.index + 1 != index) {
             let applied = self.applied.map(Position::from);
-            let error =
-                io::Error::other(format!("entry {index} does not follow the applied one, {applied:?}"));
-            return Err(self.fatal(ErrorSubject::Apply(entry.log_id), ErrorVerb::Write, &error));
+            return Err(fatal(
+                &self.failure,
+                "applying",
+                format!("entry {index} does not follow the applied one, {applied:?}"),
+            ));
         }
         let outcome = match entry.payload {
             EntryPayload::Normal(command) => self
                 .machine
                 .apply(index, &command.0)
-                .map_err(|error| self.fatal(ErrorSubject::Apply(entry.log_id), ErrorVerb::Write, &error))?,
+                .map_err(|error| fatal(&self.failure, format_args!("applying entry {index}"), error))?,
             EntryPayload::Membership(membership) => {
                 self.membership = RaftMembership::new(Some(entry.log_id), membership);
                 self.machine.membership(index, &self.membership);
@@ -130,34 +132,27 @@ impl<M: StateMachine> MachineStore<M> {
         self.applied = Some(entry.log_id);
         Ok(ApplyResult { index, outcome })
     }
-
-    fn fatal<E: std::error::Error + 'static>(
-        &self,
-        subject: ErrorSubject<crate::VoterId>,
-        verb: ErrorVerb,
-        error: &E,
-    ) -> RaftStorageError {
-        fatal(&self.failure, subject, verb, error)
-    }
 }
 
 impl<M: StateMachine> RaftStateMachine<TypeConfig> for MachineStore<M> {
+    type SnapshotData = Vec<u8>;
     type SnapshotBuilder = SnapshotBuilder;
 
-    async fn applied_state(&mut self) -> Result<(Option<RaftLogId>, RaftMembership), RaftStorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<RaftLogId>, RaftMembership)> {
         Ok((self.applied, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<ApplyResult>, RaftStorageError>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = RaftEntry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let mut applied = Vec::new();
-        for entry in entries {
-            applied.push(self.apply_one(entry)?);
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let result = self.apply_one(entry)?;
+            if let Some(responder) = responder {
+                responder.send(result);
+            }
         }
-        Ok(applied)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
@@ -171,27 +166,16 @@ impl<M: StateMachine> RaftStateMachine<TypeConfig> for MachineStore<M> {
         }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, RaftStorageError> {
-        Ok(Box::default())
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &RaftSnapshotMeta,
-        snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Result<(), RaftStorageError> {
+    async fn install_snapshot(&mut self, meta: &RaftSnapshotMeta, data: Vec<u8>) -> io::Result<()> {
         vltava_model::mark_branch!(RaftSnapshotInstalled);
-        let subject = || ErrorSubject::Snapshot(Some(meta.signature()));
         let Some(last) = meta.last_log_id.filter(|last| Some(*last) >= self.applied) else {
             let applied = self.applied.map(Position::from);
-            let error =
-                io::Error::other(format!("snapshot {meta} would take back what was applied, {applied:?}"));
-            return Err(self.fatal(subject(), ErrorVerb::Write, &error));
+            let error = format!("{meta} would take back what was applied, {applied:?}");
+            return Err(fatal(&self.failure, "installing a snapshot", error));
         };
-        let data = snapshot.into_inner();
         // Restore before saving: an unreadable snapshot must not be found at the next start.
         let restored = self.machine.restore(last.index, &data);
-        restored.map_err(|error| self.fatal(subject(), ErrorVerb::Read, &error))?;
+        restored.map_err(|error| fatal(&self.failure, "installing a snapshot", error))?;
         self.machine.membership(last.index, &meta.last_membership);
         self.applied = Some(last);
         self.membership = meta.last_membership.clone();
@@ -200,13 +184,11 @@ impl<M: StateMachine> RaftStateMachine<TypeConfig> for MachineStore<M> {
         Ok(())
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, RaftStorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
         let snapshots = self.snapshots.clone();
         let found = blocking(move || snapshots.newest()).await;
-        let found =
-            found.map_err(|error| self.fatal(ErrorSubject::Snapshot(None), ErrorVerb::Read, &error))?;
-        Ok(found
-            .map(|StoredSnapshot { meta, data }| Snapshot { meta, snapshot: Box::new(Cursor::new(data)) }))
+        let found = found.map_err(|error| fatal(&self.failure, "reading a snapshot", error))?;
+        Ok(found.map(|StoredSnapshot { meta, data }| RaftSnapshot { meta, snapshot: data }))
     }
 }
 
@@ -228,39 +210,31 @@ impl std::fmt::Debug for SnapshotBuilder {
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
-    async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>, RaftStorageError> {
+    type SnapshotData = Vec<u8>;
+
+    async fn build_snapshot(&mut self) -> io::Result<RaftSnapshot> {
         let slot = self.encode.get_mut().unwrap_or_else(|poisoned| poisoned.into_inner());
-        let Some(encode) = slot.take() else {
-            let error = io::Error::other("one builder builds one snapshot");
-            return Err(fatal(&self.failure, ErrorSubject::Snapshot(None), ErrorVerb::Write, &error));
-        };
+        let encode = slot
+            .take()
+            .ok_or_else(|| fatal(&self.failure, "building a snapshot", "one builder builds one snapshot"))?;
         let encoded = blocking(move || Ok(encode())).await;
-        let data = encoded
-            .map_err(|error| fatal(&self.failure, ErrorSubject::Snapshot(None), ErrorVerb::Write, &error))?;
-        // Equal states give equal ids, on every node.
-        let position =
-            self.last_log_id.map_or_else(|| "empty".into(), |id| format!("{}-{}", id.leader_id, id.index));
-        let meta = RaftSnapshotMeta {
-            last_log_id: self.last_log_id,
-            last_membership: self.last_membership.clone(),
-            snapshot_id: format!("{position}-{:08x}", crc32c::crc32c(&data)),
-        };
+        let data = encoded.map_err(|error| fatal(&self.failure, "building a snapshot", error))?;
+        let meta =
+            RaftSnapshotMeta { last_log_id: self.last_log_id, last_membership: self.last_membership.clone() };
         let data = save(self.snapshots.clone(), meta.clone(), self.version, data, &self.failure).await?;
-        Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(data)) })
+        Ok(RaftSnapshot { meta, snapshot: data })
     }
 }
 
 /// Makes a snapshot durable outside the runtime's workers, and returns its data. Waits for space on a full
 /// disk.
-#[expect(clippy::result_large_err, reason = "openraft's errors are large")]
 async fn save(
     snapshots: Arc<SnapshotStore>,
     meta: RaftSnapshotMeta,
     version: u32,
     data: Vec<u8>,
     failure: &FailureReporter,
-) -> Result<Vec<u8>, RaftStorageError> {
-    let signature = meta.signature();
+) -> io::Result<Vec<u8>> {
     let mut data = data;
     let mut waiting = None;
     loop {
@@ -284,10 +258,7 @@ async fn save(
                 });
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
-            Err(error) => {
-                let subject = ErrorSubject::Snapshot(Some(signature));
-                return Err(fatal(failure, subject, ErrorVerb::Write, &error));
-            }
+            Err(error) => return Err(fatal(failure, "writing a snapshot", error)),
         }
     }
 }
@@ -296,14 +267,10 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send
     vltava_threads::offload(work).await.unwrap_or_else(|panic| Err(io::Error::other(panic)))
 }
 
-fn fatal<E: std::error::Error + 'static>(
-    failure: &FailureReporter,
-    subject: ErrorSubject<crate::VoterId>,
-    verb: ErrorVerb,
-    error: &E,
-) -> RaftStorageError {
-    failure.report(&format!("Raft state machine, {verb:?} {subject:?}: {error}"));
-    StorageIOError::new(subject, verb, AnyError::new(error)).into()
+fn fatal(failure: &FailureReporter, action: impl Display, error: impl Display) -> io::Error {
+    let why = format!("Raft state machine, {action}: {error}");
+    failure.report(&why);
+    io::Error::other(why)
 }
 
 #[cfg(test)]

@@ -3,12 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use openraft::error::{InstallSnapshotError, RPCError, RaftError, Unreachable};
-use openraft::network::{RPCOption, RaftNetwork, RaftNetworkFactory};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse,
-    VoteRequest, VoteResponse,
-};
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::storage::RaftLogStorage;
 use openraft::{Membership, Raft};
 use vltava_storage::{MemoryStorage, RealStorage};
@@ -19,8 +16,8 @@ use crate::engine::LogEngine;
 use crate::memory_log::MemoryLog;
 use crate::open::{OpenedStore, StoreOptions, open, open_with_log};
 use crate::store::LogStoreOptions;
-use crate::testing::{KeyValueMachine, command, options_for, position};
-use crate::types::{Command, VoterId, VoterNode};
+use crate::testing::{KeyValueMachine, apply, command, options_for, position};
+use crate::types::{Command, RaftVote, VoterId, VoterNode};
 
 fn fresh(directory: &std::path::Path) -> OpenedStore<KeyValueMachine> {
     open_with_log(
@@ -35,7 +32,8 @@ fn fresh(directory: &std::path::Path) -> OpenedStore<KeyValueMachine> {
 
 fn history() -> Vec<RaftEntry> {
     let voters = [VoterId::new(1, 1), VoterId::new(2, 2)].map(|v| (v, VoterNode { address: "a:1".into() }));
-    let membership = Membership::new(vec![voters.iter().map(|(v, _)| *v).collect()], BTreeMap::from(voters));
+    let membership =
+        Membership::new(vec![voters.iter().map(|(v, _)| *v).collect()], BTreeMap::from(voters)).unwrap();
     vec![
         RaftEntry { log_id: position(1, 0).into(), payload: EntryPayload::Membership(membership) },
         RaftEntry { log_id: position(1, 1).into(), payload: EntryPayload::Blank },
@@ -46,7 +44,7 @@ fn history() -> Vec<RaftEntry> {
     ]
 }
 
-async fn snapshot_of(machine: &mut MachineStore<KeyValueMachine>) -> Snapshot<TypeConfig> {
+async fn snapshot_of(machine: &mut MachineStore<KeyValueMachine>) -> RaftSnapshot {
     machine.get_snapshot_builder().await.build_snapshot().await.unwrap()
 }
 
@@ -54,7 +52,7 @@ async fn snapshot_of(machine: &mut MachineStore<KeyValueMachine>) -> Snapshot<Ty
 async fn every_entry_advances_the_applied_position_and_has_a_result() {
     let dir = tempfile::tempdir().unwrap();
     let mut machine = fresh(dir.path()).machine;
-    let results = machine.apply(history()).await.unwrap();
+    let results: Vec<_> = history().into_iter().map(|entry| machine.apply_one(entry).unwrap()).collect();
     assert_eq!(results.iter().map(|a| a.index).collect::<Vec<_>>(), [0, 1, 2, 3, 4, 5]);
     assert_eq!(results[3].outcome, "2 names");
     assert!(results[1].outcome.is_empty());
@@ -67,8 +65,9 @@ async fn every_entry_advances_the_applied_position_and_has_a_result() {
 async fn an_entry_that_cannot_be_applied_is_fatal() {
     let dir = tempfile::tempdir().unwrap();
     let mut opened = fresh(dir.path());
-    opened.machine.apply([command(1, 0, "a=1")]).await.unwrap();
-    let error = opened.machine.apply([command(1, 1, "b=1"), command(1, 2, "!"), command(1, 3, "c=1")]).await;
+    apply(&mut opened.machine, [command(1, 0, "a=1")]).await.unwrap();
+    let error =
+        apply(&mut opened.machine, [command(1, 1, "b=1"), command(1, 2, "!"), command(1, 3, "c=1")]).await;
     assert!(error.unwrap_err().to_string().contains("makes no sense"));
     assert!(opened.failure.wait().await.contains("makes no sense"));
     assert_eq!(opened.machine.applied, Some(position(1, 1).into()), "data and position stay together");
@@ -79,8 +78,8 @@ async fn a_gap_or_a_repeated_entry_is_fatal() {
     for index in [0, 2] {
         let dir = tempfile::tempdir().unwrap();
         let mut opened = fresh(dir.path());
-        opened.machine.apply([command(1, 0, "a=1")]).await.unwrap();
-        assert!(opened.machine.apply([command(1, index, "b=1")]).await.is_err());
+        apply(&mut opened.machine, [command(1, 0, "a=1")]).await.unwrap();
+        assert!(apply(&mut opened.machine, [command(1, index, "b=1")]).await.is_err());
         assert!(opened.failure.get().is_some());
         assert_eq!(opened.machine.machine.names.len(), 1);
     }
@@ -91,17 +90,17 @@ async fn a_snapshot_and_the_tail_equal_the_whole_history_wherever_it_is_cut() {
     let whole = {
         let dir = tempfile::tempdir().unwrap();
         let mut machine = fresh(dir.path()).machine;
-        machine.apply(history()).await.unwrap();
+        apply(&mut machine, history()).await.unwrap();
         (machine.machine.clone(), machine.applied_state().await.unwrap(), snapshot_of(&mut machine).await)
     };
     for cut in 1..=history().len() {
         let dir = tempfile::tempdir().unwrap();
         let mut machine = fresh(dir.path()).machine;
-        machine.apply(history().into_iter().take(cut)).await.unwrap();
+        apply(&mut machine, history().into_iter().take(cut)).await.unwrap();
         snapshot_of(&mut machine).await;
         drop(machine);
         let mut machine = fresh(dir.path()).machine;
-        machine.apply(history().into_iter().skip(cut)).await.unwrap();
+        apply(&mut machine, history().into_iter().skip(cut)).await.unwrap();
         assert_eq!(machine.machine, whole.0, "cut at {cut}");
         assert_eq!(machine.applied_state().await.unwrap(), whole.1);
         let snapshot = snapshot_of(&mut machine).await;
@@ -113,10 +112,10 @@ async fn a_snapshot_and_the_tail_equal_the_whole_history_wherever_it_is_cut() {
 async fn an_installed_snapshot_replaces_everything_and_is_durable() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let mut leader = fresh(dirs[0].path()).machine;
-    leader.apply(history()).await.unwrap();
+    apply(&mut leader, history()).await.unwrap();
     let snapshot = snapshot_of(&mut leader).await;
     let mut opened = fresh(dirs[1].path());
-    opened.machine.apply([command(1, 0, "stale=1"), command(1, 1, "a=9")]).await.unwrap();
+    apply(&mut opened.machine, [command(1, 0, "stale=1"), command(1, 1, "a=9")]).await.unwrap();
     opened.machine.install_snapshot(&snapshot.meta, snapshot.snapshot.clone()).await.unwrap();
     assert_eq!(opened.machine.machine, leader.machine, "what the snapshot lacks is gone");
     assert_eq!(opened.machine.applied_state().await.unwrap(), leader.applied_state().await.unwrap());
@@ -136,7 +135,7 @@ async fn an_unreadable_snapshot_is_fatal_and_is_not_saved() {
     let dir = tempfile::tempdir().unwrap();
     let mut opened = fresh(dir.path());
     let meta = RaftSnapshotMeta { last_log_id: Some(position(1, 9).into()), ..Default::default() };
-    assert!(opened.machine.install_snapshot(&meta, Box::new(Cursor::new(b"?".to_vec()))).await.is_err());
+    assert!(opened.machine.install_snapshot(&meta, b"?".to_vec()).await.is_err());
     assert!(opened.failure.get().is_some());
     drop(opened);
     assert_eq!(fresh(dir.path()).machine.applied, None);
@@ -153,36 +152,33 @@ impl RaftNetworkFactory<TypeConfig> for IsolatedNetwork {
     }
 }
 
-fn unreachable_error<T: std::error::Error>() -> RPCError<VoterId, VoterNode, T> {
-    RPCError::Unreachable(Unreachable::new(&io::Error::other("alone")))
-}
+impl RaftNetworkV2<TypeConfig> for IsolatedNetwork {
+    type SnapshotData = Vec<u8>;
 
-impl RaftNetwork<TypeConfig> for IsolatedNetwork {
     async fn append_entries(
         &mut self,
         _: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<VoterId>, RPCError<VoterId, VoterNode, RaftError<VoterId>>> {
-        Err(unreachable_error())
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        Err(Unreachable::from_string("alone").into())
     }
 
-    async fn install_snapshot(
+    async fn full_snapshot(
         &mut self,
-        _: InstallSnapshotRequest<TypeConfig>,
+        _: RaftVote,
+        _: RaftSnapshot,
+        _: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
-    ) -> Result<
-        InstallSnapshotResponse<VoterId>,
-        RPCError<VoterId, VoterNode, RaftError<VoterId, InstallSnapshotError>>,
-    > {
-        Err(unreachable_error())
+    ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        Err(Unreachable::from_string("alone").into())
     }
 
     async fn vote(
         &mut self,
-        _: VoteRequest<VoterId>,
+        _: VoteRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<VoteResponse<VoterId>, RPCError<VoterId, VoterNode, RaftError<VoterId>>> {
-        Err(unreachable_error())
+    ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        Err(Unreachable::from_string("alone").into())
     }
 }
 
@@ -249,7 +245,7 @@ async fn a_snapshot_waits_for_disk_space() {
     let names = KeyValueMachine::default();
     let disk = Arc::new(storage.clone());
     let mut opened = open_with_log(disk, "/raft".as_ref(), LogStoreOptions::default(), log, names).unwrap();
-    opened.machine.apply(history()).await.unwrap();
+    apply(&mut opened.machine, history()).await.unwrap();
     storage.set_capacity(Some(storage.used()));
     let mut builder = opened.machine.get_snapshot_builder().await;
     let mut build = std::pin::pin!(builder.build_snapshot());

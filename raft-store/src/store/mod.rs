@@ -10,8 +10,8 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
-use openraft::storage::{LogFlushed, RaftLogStorage};
-use openraft::{AnyError, ErrorSubject, ErrorVerb, LogState, OptionalSend, RaftLogReader, StorageIOError};
+use openraft::storage::{IOFlushed, RaftLogStorage};
+use openraft::{LogState, OptionalSend, RaftLogReader};
 use tokio::sync::mpsc::Sender;
 use tokio::sync::{oneshot, watch};
 
@@ -21,7 +21,7 @@ use crate::log_thread::{self, Request, SharedError};
 use crate::meta_log::{LogBounds, LogEntry, LogError, MetaLog};
 use crate::space_wait::{RETRY_INTERVAL, SpaceWaits};
 use crate::tail::Tail;
-use crate::types::{RaftEntry, RaftLogId, RaftStorageError, RaftVote, TypeConfig, VoterId};
+use crate::types::{RaftEntry, RaftLogId, RaftVote, TypeConfig};
 
 /// How long a purge waits for the snapshot that must cover it: installing one may take a while.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -51,8 +51,6 @@ pub struct LogStore {
     snapshotted: watch::Receiver<Option<u64>>,
     failure: FailureReporter,
     options: LogStoreOptions,
-    /// See [`Self::without_leadership_of`].
-    restarted: Option<VoterId>,
 }
 
 /// Waits for the log to be closed after the last [`LogStore`] is dropped.
@@ -83,60 +81,44 @@ impl LogStore {
         let space_waits = failure.space_waits().clone();
         let (requests, thread) = log_thread::spawn(log, failure.clone())?;
         let tail = Arc::new(RwLock::new(Tail::new(options.tail_bytes)));
-        Ok((
-            Self { requests, tail, snapshotted, failure, options, restarted: None },
-            LogCloser(thread, space_waits),
-        ))
+        Ok((Self { requests, tail, snapshotted, failure, options }, LogCloser(thread, space_waits)))
     }
 
-    /// Reads the vote that made `voter` the leader as if its election had not ended. openraft would otherwise resume
-    /// that leadership at its start, and so would a copy of the disk.
-    #[must_use]
-    pub fn without_leadership_of(self, voter: VoterId) -> Self {
-        Self { restarted: Some(voter), ..self }
-    }
-
-    #[expect(clippy::result_large_err, reason = "openraft's errors are large")]
     async fn call<T>(
         &self,
-        operation: Operation,
         request: impl FnOnce(oneshot::Sender<Result<T, SharedError>>) -> Request,
-    ) -> Result<T, RaftStorageError> {
+    ) -> io::Result<T> {
         let (responder, response) = oneshot::channel();
-        self.send(request(responder), operation).await?;
+        self.send(request(responder)).await?;
         match response.await {
-            Ok(result) => result.map_err(|e| operation.error(&e)),
-            Err(_) => Err(self.thread_gone(operation)),
+            Ok(result) => result.map_err(io::Error::other),
+            Err(_) => Err(self.thread_gone()),
         }
     }
 
-    #[expect(clippy::result_large_err, reason = "openraft's errors are large")]
-    async fn send(&self, request: Request, operation: Operation) -> Result<(), RaftStorageError> {
-        self.requests.send(request).await.map_err(|_| self.thread_gone(operation))
+    async fn send(&self, request: Request) -> io::Result<()> {
+        self.requests.send(request).await.map_err(|_| self.thread_gone())
     }
 
-    fn thread_gone(&self, operation: Operation) -> RaftStorageError {
+    fn thread_gone(&self) -> io::Error {
         let why = "Raft log: its thread is gone";
         self.failure.report(why);
-        operation.error(&LogError::Failed(why.into()))
+        io::Error::other(why)
     }
 
-    #[expect(clippy::result_large_err, reason = "openraft's errors are large")]
-    async fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<RaftEntry>, RaftStorageError> {
+    async fn read(&self, range: Range<u64>, max_bytes: usize) -> io::Result<Vec<RaftEntry>> {
         // Read the tail first: an entry leaves it only once it is in the log.
         let (before, newest) = self.tail().read(range, max_bytes);
         if before.is_empty() {
             return Ok(newest);
         }
-        let older = self
-            .call(Operation::READ_LOGS, |responder| Request::Read(before.clone(), max_bytes, responder))
-            .await?;
+        let older = self.call(|responder| Request::Read(before.clone(), max_bytes, responder)).await?;
         let mut entries = Vec::with_capacity(older.len() + newest.len());
         for entry in &older {
             let decoded = decode_entry(entry).map_err(|e| {
                 let error = LogError::Damaged(format!("entry {}: {e}", entry.position));
                 self.failure.report(&format!("Raft log: {error}"));
-                Operation::READ_LOGS.error(&error)
+                io::Error::other(error)
             })?;
             entries.push(decoded);
         }
@@ -154,8 +136,7 @@ impl LogStore {
     /// Waits until a durable snapshot covers `upto`: openraft may purge while the snapshot is still being
     /// installed, and a crash in between would leave neither. The timeout is paused while a snapshot waits
     /// for disk space.
-    #[expect(clippy::result_large_err, reason = "openraft's errors are large")]
-    async fn wait_for_snapshot(&mut self, upto: RaftLogId) -> Result<(), RaftStorageError> {
+    async fn wait_for_snapshot(&mut self, upto: RaftLogId) -> io::Result<()> {
         let mut remaining = PURGE_TIMEOUT;
         while !remaining.is_zero() {
             let covered = self.snapshotted.wait_for(|index| index.is_some_and(|index| index >= upto.index));
@@ -163,7 +144,7 @@ impl LogStore {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(_)) => break,
                 Err(_) if self.failure.space_waits().is_given_up() => {
-                    return Err(Operation::WRITE_LOGS.error(&LogError::DiskFull));
+                    return Err(io::Error::other(LogError::DiskFull));
                 }
                 Err(_) if self.failure.space_waits().has_waiting_snapshot() => {}
                 Err(_) => remaining = remaining.saturating_sub(RETRY_INTERVAL),
@@ -171,7 +152,7 @@ impl LogStore {
         }
         let error = LogError::Refused(format!("purge up to {upto}, which no durable snapshot covers"));
         self.failure.report(&format!("Raft log: {error}"));
-        Err(Operation::WRITE_LOGS.error(&error))
+        Err(io::Error::other(error))
     }
 
     fn tail(&self) -> RwLockReadGuard<'_, Tail> {
@@ -187,15 +168,15 @@ impl RaftLogReader<TypeConfig> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> Result<Vec<RaftEntry>, RaftStorageError> {
+    ) -> io::Result<Vec<RaftEntry>> {
         self.read(half_open(&range), usize::MAX).await
     }
 
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<RaftEntry>, RaftStorageError> {
+    async fn read_vote(&mut self) -> io::Result<Option<RaftVote>> {
+        Ok(self.call(Request::ReadVote).await?.map(Into::into))
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<RaftEntry>> {
         self.read(start..end, self.options.replication_bytes).await
     }
 }
@@ -203,8 +184,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
 impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, RaftStorageError> {
-        let LogBounds { purged, last } = self.call(Operation::READ_LOGS, Request::Bounds).await?;
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
+        let LogBounds { purged, last } = self.call(Request::Bounds).await?;
         Ok(LogState { last_purged_log_id: purged.map(Into::into), last_log_id: last.map(Into::into) })
     }
 
@@ -212,41 +193,29 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), RaftStorageError> {
+    async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
         let vote = (*vote).into();
-        self.call(Operation::WRITE_VOTE, |responder| Request::SaveVote(vote, responder)).await
-    }
-
-    async fn read_vote(&mut self) -> Result<Option<RaftVote>, RaftStorageError> {
-        let vote = self.call(Operation::READ_VOTE, Request::ReadVote).await?.map(RaftVote::from);
-        Ok(vote.map(|vote| match self.restarted.filter(|own| vote.leader_id.voted_for == Some(*own)) {
-            Some(own) => RaftVote::new(vote.leader_id.term, own),
-            None => vote,
-        }))
+        self.call(|responder| Request::SaveVote(vote, responder)).await
     }
 
     /// Does not wait: it is called for every commit, and losing the latest position costs only a little
     /// replay.
-    async fn save_committed(&mut self, committed: Option<RaftLogId>) -> Result<(), RaftStorageError> {
-        self.send(Request::NoteCommitted(committed.map(Into::into)), Operation::WRITE_LOGS).await
+    async fn save_committed(&mut self, committed: Option<RaftLogId>) -> io::Result<()> {
+        self.send(Request::NoteCommitted(committed.map(Into::into))).await
     }
 
-    async fn read_committed(&mut self) -> Result<Option<RaftLogId>, RaftStorageError> {
-        Ok(self.call(Operation::READ_LOGS, Request::ReadCommitted).await?.map(Into::into))
+    async fn read_committed(&mut self) -> io::Result<Option<RaftLogId>> {
+        Ok(self.call(Request::ReadCommitted).await?.map(Into::into))
     }
 
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: LogFlushed<TypeConfig>,
-    ) -> Result<(), RaftStorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = RaftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<RaftEntry> = entries.into_iter().collect();
         let Some(end) = entries.last().map(|last| last.log_id.index + 1) else {
-            callback.log_io_completed(Ok(()));
+            callback.io_completed(Ok(()));
             return Ok(());
         };
         let encoded: Vec<LogEntry> = entries.iter().map(encode_entry).collect();
@@ -258,23 +227,24 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             {
                 tail.mark_durable(end);
             }
-            callback.log_io_completed(result.map_err(io::Error::other));
+            callback.io_completed(result.map_err(io::Error::other));
         });
-        self.send(Request::Append(encoded, done), Operation::WRITE_LOGS).await
+        self.send(Request::Append(encoded, done)).await
     }
 
-    async fn truncate(&mut self, log_id: RaftLogId) -> Result<(), RaftStorageError> {
-        self.tail_mut().truncate_from(log_id.index);
-        self.call(Operation::WRITE_LOGS, |responder| Request::TruncateFrom(log_id.index, responder)).await?;
+    async fn truncate_after(&mut self, last: Option<RaftLogId>) -> io::Result<()> {
+        let from = last.map_or(0, |last| last.index + 1);
+        self.tail_mut().truncate_from(from);
+        self.call(|responder| Request::TruncateFrom(from, responder)).await?;
         // An append that was still in flight may have marked the truncated entries as durable.
-        self.tail_mut().truncate_from(log_id.index);
+        self.tail_mut().truncate_from(from);
         Ok(())
     }
 
-    async fn purge(&mut self, log_id: RaftLogId) -> Result<(), RaftStorageError> {
+    async fn purge(&mut self, log_id: RaftLogId) -> io::Result<()> {
         self.wait_for_snapshot(log_id).await?;
         self.tail_mut().purge_up_to(log_id);
-        self.call(Operation::WRITE_LOGS, |responder| Request::PurgeUpTo(log_id.into(), responder)).await
+        self.call(|responder| Request::PurgeUpTo(log_id.into(), responder)).await
     }
 }
 
@@ -291,28 +261,6 @@ fn half_open(range: &impl RangeBounds<u64>) -> Range<u64> {
         Bound::Unbounded => u64::MAX,
     };
     start..end.max(start)
-}
-
-/// The subject and verb of an openraft storage error.
-#[derive(Clone, Copy)]
-enum Operation {
-    Logs(ErrorVerb),
-    Vote(ErrorVerb),
-}
-
-impl Operation {
-    const READ_LOGS: Self = Self::Logs(ErrorVerb::Read);
-    const WRITE_LOGS: Self = Self::Logs(ErrorVerb::Write);
-    const READ_VOTE: Self = Self::Vote(ErrorVerb::Read);
-    const WRITE_VOTE: Self = Self::Vote(ErrorVerb::Write);
-
-    fn error(self, error: &LogError) -> RaftStorageError {
-        let (subject, verb) = match self {
-            Self::Logs(verb) => (ErrorSubject::Logs, verb),
-            Self::Vote(verb) => (ErrorSubject::Vote, verb),
-        };
-        StorageIOError::new(subject, verb, AnyError::new(error)).into()
-    }
 }
 
 #[cfg(test)]

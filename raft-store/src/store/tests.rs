@@ -1,12 +1,13 @@
 //! openraft's conformance suite, and the cases that it leaves out.
 
-use std::io::Cursor;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use openraft::storage::{RaftLogStorageExt, RaftStateMachine};
-use openraft::testing::{StoreBuilder, Suite};
-use openraft::{EntryPayload, Snapshot};
+use futures_util::{Stream, TryStreamExt};
+use openraft::storage::{EntryResponder, RaftLogStorageExt, RaftStateMachine};
+use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::type_config::TypeConfigExt;
+use openraft::{EntryPayload, StorageError};
 use tempfile::TempDir;
 use vltava_storage::{MemoryStorage, RealStorage};
 
@@ -15,8 +16,8 @@ use crate::engine::LogEngine;
 use crate::memory_log::MemoryLog;
 use crate::open::{OpenedStore, StoreOptions, open, open_with_log};
 use crate::state_machine::{MachineStore, SnapshotBuilder};
-use crate::testing::{KeyValueMachine, command, options_for, position};
-use crate::types::{ApplyResult, Position, RaftMembership, RaftSnapshotMeta, VoterId};
+use crate::testing::{KeyValueMachine, apply, command, options_for, position};
+use crate::types::{Position, RaftMembership, RaftSnapshot, RaftSnapshotMeta, VoterId};
 
 /// The suite purges without any snapshot, and appends over entries that are there or purged, which openraft
 /// never does.
@@ -28,27 +29,10 @@ impl LenientLog {
     }
 }
 
-impl RaftLogReader<TypeConfig> for LenientLog {
-    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
-        &mut self,
-        range: RB,
-    ) -> Result<Vec<RaftEntry>, RaftStorageError> {
-        self.0.try_get_log_entries(range).await
-    }
-
-    async fn limited_get_log_entries(
-        &mut self,
-        start: u64,
-        end: u64,
-    ) -> Result<Vec<RaftEntry>, RaftStorageError> {
-        self.0.limited_get_log_entries(start, end).await
-    }
-}
-
 impl RaftLogStorage<TypeConfig> for LenientLog {
     type LogReader = LogStore;
 
-    async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, RaftStorageError> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         self.0.get_log_state().await
     }
 
@@ -56,27 +40,19 @@ impl RaftLogStorage<TypeConfig> for LenientLog {
         self.0.get_log_reader().await
     }
 
-    async fn save_vote(&mut self, vote: &RaftVote) -> Result<(), RaftStorageError> {
+    async fn save_vote(&mut self, vote: &RaftVote) -> io::Result<()> {
         self.0.save_vote(vote).await
     }
 
-    async fn read_vote(&mut self) -> Result<Option<RaftVote>, RaftStorageError> {
-        self.0.read_vote().await
-    }
-
-    async fn save_committed(&mut self, committed: Option<RaftLogId>) -> Result<(), RaftStorageError> {
+    async fn save_committed(&mut self, committed: Option<RaftLogId>) -> io::Result<()> {
         self.0.save_committed(committed).await
     }
 
-    async fn read_committed(&mut self) -> Result<Option<RaftLogId>, RaftStorageError> {
+    async fn read_committed(&mut self) -> io::Result<Option<RaftLogId>> {
         self.0.read_committed().await
     }
 
-    async fn append<I>(
-        &mut self,
-        entries: I,
-        callback: LogFlushed<TypeConfig>,
-    ) -> Result<(), RaftStorageError>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> io::Result<()>
     where
         I: IntoIterator<Item = RaftEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
@@ -87,16 +63,18 @@ impl RaftLogStorage<TypeConfig> for LenientLog {
         if let Some(first) = entries.first()
             && last.is_some_and(|last| first.log_id.index <= last.index)
         {
-            self.0.truncate(first.log_id).await?;
+            self.0
+                .truncate_after(first.log_id.index.checked_sub(1).map(|index| position(0, index).into()))
+                .await?;
         }
         self.0.append(entries, callback).await
     }
 
-    async fn truncate(&mut self, log_id: RaftLogId) -> Result<(), RaftStorageError> {
-        self.0.truncate(log_id).await
+    async fn truncate_after(&mut self, last: Option<RaftLogId>) -> io::Result<()> {
+        self.0.truncate_after(last).await
     }
 
-    async fn purge(&mut self, log_id: RaftLogId) -> Result<(), RaftStorageError> {
+    async fn purge(&mut self, log_id: RaftLogId) -> io::Result<()> {
         self.0.purge(log_id).await
     }
 }
@@ -105,46 +83,37 @@ impl RaftLogStorage<TypeConfig> for LenientLog {
 struct LenientMachine(MachineStore<KeyValueMachine>);
 
 impl RaftStateMachine<TypeConfig> for LenientMachine {
+    type SnapshotData = Vec<u8>;
     type SnapshotBuilder = SnapshotBuilder;
 
-    async fn applied_state(&mut self) -> Result<(Option<RaftLogId>, RaftMembership), RaftStorageError> {
+    async fn applied_state(&mut self) -> io::Result<(Option<RaftLogId>, RaftMembership)> {
         self.0.applied_state().await
     }
 
-    async fn apply<I>(&mut self, entries: I) -> Result<Vec<ApplyResult>, RaftStorageError>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = RaftEntry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
-        let mut applied = Vec::new();
-        for entry in entries.into_iter().collect::<Vec<_>>() {
+        while let Some((entry, responder)) = entries.try_next().await? {
             let last = self.0.applied_state().await?.0.map_or(entry.log_id.index, |last| last.index + 1);
             for index in last..entry.log_id.index {
                 let log_id = position(entry.log_id.leader_id.term, index).into();
-                self.0.apply([RaftEntry { log_id, payload: EntryPayload::Blank }]).await?;
+                apply(&mut self.0, [RaftEntry { log_id, payload: EntryPayload::Blank }]).await?;
             }
-            applied.extend(self.0.apply([entry]).await?);
+            self.0.apply(futures_util::stream::iter([Ok((entry, responder))])).await?;
         }
-        Ok(applied)
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         self.0.get_snapshot_builder().await
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, RaftStorageError> {
-        self.0.begin_receiving_snapshot().await
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &RaftSnapshotMeta,
-        snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> Result<(), RaftStorageError> {
+    async fn install_snapshot(&mut self, meta: &RaftSnapshotMeta, snapshot: Vec<u8>) -> io::Result<()> {
         self.0.install_snapshot(meta, snapshot).await
     }
 
-    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>, RaftStorageError> {
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<RaftSnapshot>> {
         self.0.get_current_snapshot().await
     }
 }
@@ -154,7 +123,7 @@ struct OnMemoryStorage;
 struct InMemory;
 
 impl StoreBuilder<TypeConfig, LenientLog, LenientMachine, TempDir> for OnDisk {
-    async fn build(&self) -> Result<(TempDir, LenientLog, LenientMachine), RaftStorageError> {
+    async fn build(&self) -> Result<(TempDir, LenientLog, LenientMachine), StorageError<TypeConfig>> {
         let directory = tempfile::tempdir().unwrap();
         let opened = open(&options_for(self.0, directory.path()), KeyValueMachine::default()).unwrap();
         Ok((directory, LenientLog::new(opened.log), LenientMachine(opened.machine)))
@@ -162,7 +131,7 @@ impl StoreBuilder<TypeConfig, LenientLog, LenientMachine, TempDir> for OnDisk {
 }
 
 impl StoreBuilder<TypeConfig, LenientLog, LenientMachine, ()> for OnMemoryStorage {
-    async fn build(&self) -> Result<((), LenientLog, LenientMachine), RaftStorageError> {
+    async fn build(&self) -> Result<((), LenientLog, LenientMachine), StorageError<TypeConfig>> {
         let storage = Arc::new(MemoryStorage::new());
         let options = StoreOptions { engine: Some(LogEngine::Wal), ..StoreOptions::new(storage, "/raft", 1) };
         let opened = open(&options, KeyValueMachine::default()).unwrap();
@@ -171,7 +140,7 @@ impl StoreBuilder<TypeConfig, LenientLog, LenientMachine, ()> for OnMemoryStorag
 }
 
 impl StoreBuilder<TypeConfig, LenientLog, LenientMachine, TempDir> for InMemory {
-    async fn build(&self) -> Result<(TempDir, LenientLog, LenientMachine), RaftStorageError> {
+    async fn build(&self) -> Result<(TempDir, LenientLog, LenientMachine), StorageError<TypeConfig>> {
         let directory = tempfile::tempdir().unwrap();
         let options = LogStoreOptions { tail_bytes: 0, ..Default::default() };
         let opened = open_with_log(
@@ -190,10 +159,10 @@ impl StoreBuilder<TypeConfig, LenientLog, LenientMachine, TempDir> for InMemory 
 #[test]
 fn the_suite_of_openraft_passes_on_every_store() {
     std::thread::scope(|scope| {
-        scope.spawn(|| Suite::test_all(OnDisk(LogEngine::Sled)).unwrap());
-        scope.spawn(|| Suite::test_all(OnDisk(LogEngine::Wal)).unwrap());
-        scope.spawn(|| Suite::test_all(OnMemoryStorage).unwrap());
-        scope.spawn(|| Suite::test_all(InMemory).unwrap());
+        scope.spawn(|| TypeConfig::run(Suite::test_all(OnDisk(LogEngine::Sled))).unwrap());
+        scope.spawn(|| TypeConfig::run(Suite::test_all(OnDisk(LogEngine::Wal))).unwrap());
+        scope.spawn(|| TypeConfig::run(Suite::test_all(OnMemoryStorage)).unwrap());
+        scope.spawn(|| TypeConfig::run(Suite::test_all(InMemory)).unwrap());
     });
 }
 
@@ -298,7 +267,7 @@ async fn entries_can_be_read_from_tail_and_log() {
         assert_eq!(reader.try_get_log_entries(30..40).await.unwrap(), []);
         let some = reader.limited_get_log_entries(5, 30).await.unwrap();
         assert!(!some.is_empty() && some.len() < 25 && some[..] == entries(5..30)[..some.len()], "{some:?}");
-        log.truncate(position(1, 25).into()).await.unwrap();
+        log.truncate_after(Some(position(1, 24).into())).await.unwrap();
         assert_eq!(reader.try_get_log_entries(20..).await.unwrap(), entries(20..25));
     }
 }
@@ -311,7 +280,7 @@ async fn writes_keep_the_order_in_which_they_were_issued() {
         log.save_vote(&RaftVote::new(round, VoterId::new(1, 1))).await.unwrap();
         log.blocking_append(entries(round * 2..round * 2 + 2)).await.unwrap();
     }
-    log.truncate(position(1, 5).into()).await.unwrap();
+    log.truncate_after(Some(position(1, 4).into())).await.unwrap();
     let expected =
         ["vote 0", "append [0, 1]", "vote 1", "append [2, 3]", "vote 2", "append [4, 5]", "truncate 5"];
     assert_eq!(*harness.calls.lock().unwrap(), expected);
@@ -338,7 +307,7 @@ async fn a_purge_waits_for_the_snapshot_that_covers_it() {
     let mut purging = tokio::spawn(async move { log.purge(position(1, 6).into()).await });
     assert!(tokio::time::timeout(Duration::from_millis(100), &mut purging).await.is_err(), "it did not wait");
     assert!(!harness.calls.lock().unwrap().iter().any(|call| call.starts_with("purge")));
-    harness.opened.machine.apply(entries(0..7)).await.unwrap();
+    apply(&mut harness.opened.machine, entries(0..7)).await.unwrap();
     let mut builder = harness.opened.machine.get_snapshot_builder().await;
     openraft::RaftSnapshotBuilder::build_snapshot(&mut builder).await.unwrap();
     purging.await.unwrap().unwrap();

@@ -397,7 +397,6 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         | SeededBug::IgnoresLostFirstSegment => &[Harness::ShortClusterRuns],
         SeededBug::ReadyWithoutReplicas
         | SeededBug::BarsReturnedVolume
-        | SeededBug::ResumesLeadership
         | SeededBug::TruncatesLongerLogs
         | SeededBug::TrustsRevertedDisk => &[Harness::ClusterWithHealing],
         SeededBug::RestartsAgeOnCopy

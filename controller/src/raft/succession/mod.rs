@@ -133,8 +133,8 @@ impl SuccessionTask<'_> {
             now: self.active_term.now(),
             session_timeout: self.timing.session_in(&image).session_timeout,
             voters: membership.voter_ids().filter_map(with_address).collect(),
-            observers: membership.learner_ids().collect(),
-            caught_up: membership.learner_ids().filter(|id| has_caught_up(&metrics, *id)).collect(),
+            observers: membership.non_write_voter_ids().collect(),
+            caught_up: membership.non_write_voter_ids().filter(|id| has_caught_up(&metrics, *id)).collect(),
             retired: image.healing().retired_voters.clone(),
         }
     }

@@ -158,7 +158,6 @@ bugs! {
     IgnoresLostFirstSegment "damage" LosesData "a replica without its first segment counts as intact"
     ReadyWithoutReplicas "machines" LosesData "a replaced machine is ready before it has copied its replicas"
     BarsReturnedVolume "machines" Stalls "a volume whose vote an empty mount point took never gets it back"
-    ResumesLeadership "machines" LosesData "a restarted or cloned controller leads its old term without an election"
     TrustsRevertedDisk "machines" LosesData "the replicas of a reverted disk stay eligible, and followers truncate to match them"
     TruncatesLongerLogs "machines" LosesData "followers truncate to match a lone leader that has lost its newest records"
     AppendsDuringHandover "elections" LosesData "a leader appends while a follower may be elected for containing its log"
