@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use openraft::EntryPayload;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::rt::WatchReceiver;
-use openraft::{EntryPayload, ServerState};
 use vltava_model::{IncarnationId, NodeId};
 use vltava_raft_store::{Position, RaftEntry, RaftSnapshot, TypeConfig, VoteRecord, VoterNode};
 use vltava_storage::MemoryStorage;
@@ -17,7 +17,7 @@ use super::*;
 use crate::metadata_directory;
 use crate::raft::addresses::Addresses;
 
-/// Peers that elect this controller, and never respond to AppendEntries.
+/// Peers that elect this controller, and never respond to an entry with a command.
 struct Voters;
 
 impl RaftNetworkFactory<TypeConfig> for Voters {
@@ -33,10 +33,13 @@ impl RaftNetworkV2<TypeConfig> for Voters {
 
     async fn append_entries(
         &mut self,
-        _: AppendEntriesRequest<TypeConfig>,
+        request: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        std::future::pending().await
+        if request.entries.iter().any(|entry| matches!(entry.payload, EntryPayload::Normal(_))) {
+            std::future::pending().await
+        }
+        Ok(Ok(request.last_log_id()))
     }
 
     async fn vote(
@@ -78,7 +81,7 @@ async fn writer() -> Writer {
         reverts: Arc::default(),
         duplicate_seen_at: Arc::default(),
     });
-    // The leader accepts entries only during its lease, which no peer renews.
+    // The leader accepts entries only during its lease, which must not expire on a busy machine.
     let config = openraft::Config {
         enable_elect: false,
         election_timeout_max: 600_000,
@@ -117,7 +120,7 @@ async fn the_outcome_of_a_truncated_entry_is_unknown() {
     let mut writer = writer().await;
     let raft = writer.raft.clone();
     let wait = raft.wait(Some(Duration::from_secs(20)));
-    wait.state(ServerState::Leader, "it is elected").await.unwrap();
+    wait.applied_index_at_least(Some(1), "it is elected, and has committed its first entry").await.unwrap();
     let term = raft.metrics().borrow_watched().current_term;
     let before = raft.metrics().borrow_watched().last_log_index;
     let (leader_state, seen) = watch::channel(LeaderState { term, leadership: Leadership::Leading });
