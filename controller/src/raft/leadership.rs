@@ -111,17 +111,27 @@ pub(crate) async fn track(
     let mut confirmed_term = None;
     let step = Duration::from_millis(5);
     let mut observed = metrics.borrow_and_update().clone();
+    let mut observed_at = Instant::now();
     let ended = loop {
         if let Err(fatal) = &observed.running_state {
             break (*fatal != Fatal::Stopped).then(|| fatal.to_string());
         }
-        let leadership =
-            evaluate(&raft, &addresses, &observed, &leader_contact, election_timeout, &mut confirmed_term)
-                .await;
+        let leadership = evaluate(
+            &raft,
+            &addresses,
+            &observed,
+            observed_at,
+            &leader_contact,
+            election_timeout,
+            &mut confirmed_term,
+        )
+        .await;
         let valid_for = match leadership {
             Leadership::Unknown => election_timeout / 10,
             Leadership::Following { .. } => leader_contact.remaining(election_timeout),
-            Leadership::Leading => election_timeout.saturating_sub(quorum_age(&observed).unwrap_or_default()),
+            Leadership::Leading => {
+                election_timeout.saturating_sub(quorum_age(&observed, observed_at).unwrap_or_default())
+            }
         };
         let now = LeaderState { term: observed.current_term, leadership };
         leader_state.send_if_modified(|before| {
@@ -134,7 +144,7 @@ pub(crate) async fn track(
         });
         // The metrics age even without a change: a stuck Raft sends none.
         match tokio::time::timeout(valid_for.max(step), metrics.changed()).await {
-            Ok(Ok(())) => observed = metrics.borrow_and_update().clone(),
+            Ok(Ok(())) => (observed, observed_at) = (metrics.borrow_and_update().clone(), Instant::now()),
             Err(_) => {}
             Ok(Err(_)) => {
                 let state = metrics.borrow_watched().running_state.clone();
@@ -150,6 +160,7 @@ async fn evaluate(
     raft: &Raft,
     addresses: &Addresses,
     observed: &Metrics,
+    observed_at: Instant,
     leader_contact: &LeaderContact,
     election_timeout: Duration,
     confirmed_term: &mut Option<u64>,
@@ -158,7 +169,7 @@ async fn evaluate(
         *confirmed_term = None;
         return evaluate_as_follower(addresses, observed, leader_contact, election_timeout);
     }
-    if quorum_age(observed).is_none_or(|age| age >= election_timeout) {
+    if quorum_age(observed, observed_at).is_none_or(|age| age >= election_timeout) {
         *confirmed_term = None;
         return Leadership::Unknown;
     }
@@ -173,7 +184,11 @@ async fn evaluate(
 }
 
 /// How long ago a quorum responded to this leader; `None` if none has yet.
-fn quorum_age(observed: &Metrics) -> Option<Duration> {
+fn quorum_age(observed: &Metrics, observed_at: Instant) -> Option<Duration> {
+    // The only voter gets no responses. Its Raft reports metrics at each heartbeat, unless it is stuck.
+    if observed.membership_config.voter_ids().eq([observed.id]) {
+        return Some(observed_at.elapsed());
+    }
     observed.last_quorum_acked.map(|at| at.elapsed())
 }
 

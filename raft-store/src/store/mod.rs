@@ -1,8 +1,10 @@
 //! openraft's log storage on a `MetaLog`.
 //!
 //! One thread owns the log. Vote, entries, truncation and purge reach it in the order in which openraft
-//! issued them, and openraft is notified of an append only when it is durable. Entries can be read from the
-//! moment `append` returns.
+//! issued them.
+//!
+//! An append returns only when it is durable. Otherwise openraft would commit and apply entries that only the other voters
+//! have stored: a leader with a full or hung disk would keep leading, and its committed position could pass its log's end.
 
 use std::fmt::Debug;
 use std::io;
@@ -220,25 +222,17 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         };
         let encoded: Vec<LogEntry> = entries.iter().map(encode_entry).collect();
         self.tail_mut().push(&entries);
-        let tail = self.tail.clone();
-        let done = Box::new(move |result: Result<(), SharedError>| {
-            if result.is_ok()
-                && let Ok(mut tail) = tail.write()
-            {
-                tail.mark_durable(end);
-            }
-            callback.io_completed(result.map_err(io::Error::other));
-        });
-        self.send(Request::Append(encoded, done)).await
+        self.call(|responder| Request::Append(encoded, Box::new(|result| drop(responder.send(result)))))
+            .await?;
+        self.tail_mut().mark_durable(end);
+        callback.io_completed(Ok(()));
+        Ok(())
     }
 
     async fn truncate_after(&mut self, last: Option<RaftLogId>) -> io::Result<()> {
         let from = last.map_or(0, |last| last.index + 1);
         self.tail_mut().truncate_from(from);
-        self.call(|responder| Request::TruncateFrom(from, responder)).await?;
-        // An append that was still in flight may have marked the truncated entries as durable.
-        self.tail_mut().truncate_from(from);
-        Ok(())
+        self.call(|responder| Request::TruncateFrom(from, responder)).await
     }
 
     async fn purge(&mut self, log_id: RaftLogId) -> io::Result<()> {

@@ -320,7 +320,10 @@ async fn a_failure_of_the_log_is_an_error_and_is_reported() {
     let mut harness = harness(LogStoreOptions::default());
     assert_eq!(harness.opened.failure.get(), None);
     harness.fails.store(1, Ordering::SeqCst);
-    assert!(harness.opened.log.blocking_append(entries(0..1)).await.is_err());
+    assert!(
+        harness.opened.log.append(entries(0..1), IOFlushed::noop()).await.is_err(),
+        "it waits for the disk"
+    );
     let why = harness.opened.failure.wait().await;
     assert!(why.contains("the disk is gone"), "{why}");
     assert!(harness.opened.log.save_vote(&RaftVote::new(9, VoterId::new(1, 1))).await.is_err());
