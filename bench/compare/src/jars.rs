@@ -41,7 +41,7 @@ fn fetch(name: &str, pom: &str) -> Fallible<PathBuf> {
             .args(["--quiet", "--batch-mode", "--file"])
             .arg(here.join(pom))
             .args([
-                "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies",
+                "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies",
                 "-DincludeScope=runtime",
             ])
             .arg(format!("-DoutputDirectory={}", jars.display()))
