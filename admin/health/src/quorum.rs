@@ -44,7 +44,10 @@ enum VoterFault {
 impl VoterFault {
     fn of(voter: &QuorumReplica) -> Option<Self> {
         if let Some(why) = &voter.silence {
-            return Some(if voter.is_outvoted { Self::Outvoted } else { Self::Unreachable(why.clone()) });
+            // During a rolling upgrade, nodes of 0.6.0 say so only with this text, and the wrong remedy could lose metadata.
+            let is_outvoted =
+                voter.is_outvoted || why.contains("it was outvoted by controllers that lack metadata");
+            return Some(if is_outvoted { Self::Outvoted } else { Self::Unreachable(why.clone()) });
         }
         if !voter.answering_directory_id.is_empty() {
             return Some(Self::DiskReplaced(directory(&voter.answering_directory_id)));

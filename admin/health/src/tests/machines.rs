@@ -43,11 +43,17 @@ fn without_a_quorum_no_remedy_needs_one() {
 
 #[test]
 fn no_remedy_starts_or_empties_an_outvoted_node() {
+    check_outvoted("it refuses the leader", true);
+    // As 0.6.0 reports it.
+    check_outvoted("it was outvoted by controllers that lack metadata", false);
+}
+
+fn check_outvoted(silence: &str, is_outvoted: bool) {
     let health = Health::of(&snapshot_with(|snapshot| {
         without_node_3(snapshot);
         let voter = &mut snapshot.quorum.as_mut().unwrap().voters[2];
-        voter.silence = Some("it refuses the leader".into());
-        voter.is_outvoted = true;
+        voter.silence = Some(silence.into());
+        voter.is_outvoted = is_outvoted;
         snapshot.conditions[2].registration_refusal = Some("the controllers lack metadata".into());
         snapshot.conditions[2].retention_hold = Some("no majority agrees on the time".into());
     }));
