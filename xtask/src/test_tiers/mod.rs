@@ -23,17 +23,18 @@ struct Suite {
 }
 
 impl Suite {
-    fn has_scenarios(&self) -> bool {
-        self.program.working_dir.ends_with("tests")
+    /// Whether its tests run nodes in real time. At a low priority, those would miss their timeouts.
+    fn runs_nodes(&self) -> bool {
+        let TestProgram { working_dir, target, .. } = &self.program;
+        working_dir.ends_with("tests") || (working_dir.ends_with("controller") && target == "integration")
     }
 
     fn run(&self, runner_options: &[String]) -> Result<(), String> {
         let title = format!("{} ({})", self.tests[0].folder, self.program.target);
         let mut command = Command::new("nice");
-        if self.has_scenarios() {
+        if self.runs_nodes() {
             command.arg("-n0").stdout(Stdio::inherit());
         } else {
-            // The nodes of the scenarios must not miss their timeouts.
             command.arg("-n19");
         }
         command.arg(&self.program.executable).current_dir(&self.program.working_dir).stderr(Stdio::inherit());
@@ -72,7 +73,7 @@ fn check_and_run(root: &Path, tiers: &[String], runner_options: &[String]) -> Re
         suite.tests.retain(is_selected);
         !suite.tests.is_empty()
     });
-    let (scenarios, others): (Vec<_>, Vec<_>) = suites.into_iter().partition(Suite::has_scenarios);
+    let (scenarios, others): (Vec<_>, Vec<_>) = suites.into_iter().partition(Suite::runs_nodes);
     let run_all = |suites: Vec<Suite>| -> Vec<String> {
         suites.iter().filter_map(|suite| suite.run(runner_options).err()).collect()
     };
