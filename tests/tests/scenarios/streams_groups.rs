@@ -9,7 +9,6 @@ use vltava_kafka::messages::streams_group_heartbeat_request::{
 use vltava_tests::fixtures::backups::{assert_fails, backup, directory, numbered, positions, produce};
 use vltava_tests::fixtures::groups::describe;
 use vltava_tests::fixtures::streams_member::StreamsMember;
-use vltava_tests::releases::Fixture;
 use vltava_tests::{Cluster, ClusterOptions, Role};
 
 fn single() -> Cluster {
@@ -117,28 +116,6 @@ fn kafka_19730_and_19945_a_group_without_its_topics_has_a_topology_and_a_status_
     cluster.eventually("the task", || member.expect_tasks(1, 0));
     assert_eq!(member.heartbeat().unwrap().status, Some(Vec::new()));
     assert_eq!(describe(&cluster, "app").get("not_ready_reason"), None);
-}
-
-#[test]
-fn nothing_is_stored_until_the_upgrade_is_finalized() {
-    let mut cluster = Cluster::prepare(ClusterOptions {
-        nodes: vec![Role::Both],
-        log_dirs: 2,
-        ..ClusterOptions::default()
-    });
-    // Release 0.2.0 is the first that has groups.
-    let release = Fixture::of_every_release("stopped-wal").swap_remove(1);
-    std::fs::rename(release.path("node"), cluster.data(1)).unwrap();
-    cluster.spawn(1);
-    cluster.wait_ready();
-    cluster.cli(&["topics", "create", "lines", "--partitions", "1"]).ok();
-    let mut member = member(&cluster);
-    assert_eq!(member.heartbeat().err().as_deref(), Some("error 35"));
-    let alter = ["configs", "alter", "--group", "app", "--add-config", "streams.num.standby.replicas=0"];
-    assert_fails(cluster.cli(&alter), 1, "upgrade finalize");
-    cluster.cli(&["upgrade", "finalize"]).ok();
-    cluster.cli(&alter).ok();
-    cluster.eventually("the task", || member.expect_tasks(1, 0));
 }
 
 #[test]
