@@ -25,7 +25,7 @@ use vltava_transport::Dialer;
 
 use super::addresses::Addresses;
 use super::local_node::LocalNode;
-use super::wire::{self, ChunkResponse, Mismatch, WireError};
+use super::wire::{self, ChunkResponse, SnapshotMismatch, WireError};
 use super::{reverts, snapshot_transfer};
 
 /// The largest message between controllers, in bytes: above the largest entry with room for its header.
@@ -65,7 +65,7 @@ pub(crate) struct Network {
     dialer: Dialer,
     channels: Arc<Mutex<BTreeMap<VoterId, (String, Channel)>>>,
     /// Shared, because openraft has separate clients for entries, heartbeats and snapshots.
-    progress: Arc<Mutex<BTreeMap<VoterId, Progress>>>,
+    progress: Arc<Mutex<BTreeMap<VoterId, PeerProgress>>>,
 }
 
 impl Network {
@@ -111,7 +111,7 @@ pub(crate) struct PeerClient {
 
 /// What this controller knows of a peer's log as the leader of one term.
 #[derive(Clone, Copy, Debug, Default)]
-struct Progress {
+struct PeerProgress {
     term: u64,
     /// The last index that the peer has acknowledged.
     matched: Option<u64>,
@@ -119,7 +119,7 @@ struct Progress {
     committed: Option<u64>,
 }
 
-impl Progress {
+impl PeerProgress {
     fn of(vote: RaftVote) -> Self {
         Self { term: vote.leader_id.term, ..Self::default() }
     }
@@ -136,7 +136,7 @@ enum CallFailure {
     #[error("it lacks entries that it has acknowledged: its disk was reverted")]
     Reverted,
     #[error("{0}")]
-    Mismatch(#[from] Mismatch),
+    Mismatch(#[from] SnapshotMismatch),
 }
 
 impl From<CallFailure> for RPCError<TypeConfig> {
@@ -158,7 +158,7 @@ enum Method {
 
 impl PeerClient {
     /// Raises the peer's progress to `seen`, and returns the result. A delayed call of an earlier term changes nothing.
-    fn advance(&self, seen: Progress) -> Progress {
+    fn advance(&self, seen: PeerProgress) -> PeerProgress {
         let mut all = self.network.progress.locked();
         let known = all.entry(self.target).or_default();
         match seen.term.cmp(&known.term) {
@@ -173,7 +173,7 @@ impl PeerClient {
     }
 
     /// An entry that the peer must still have. A later leader may have truncated uncommitted ones.
-    fn stored_index(&self, Progress { term, matched, committed }: Progress) -> Option<u64> {
+    fn stored_index(&self, PeerProgress { term, matched, committed }: PeerProgress) -> Option<u64> {
         let local = &self.network.local;
         let recorded = reverts::stored_index(&local.published.image(), self.target);
         matched.min(committed).max(recorded.filter(|_| !local.reverts.accepts_reverted_voters(term)))
@@ -186,7 +186,7 @@ impl PeerClient {
         snapshot: RaftSnapshot,
         option: &RPCOption,
     ) -> Result<RaftVote, CallFailure> {
-        let progress = self.advance(Progress::of(vote));
+        let progress = self.advance(PeerProgress::of(vote));
         let last = snapshot.meta.last_log_id;
         for chunk in snapshot_transfer::split(vote, snapshot) {
             let body =
@@ -197,14 +197,14 @@ impl PeerClient {
                 ChunkResponse::Mismatch(mismatch) => return Err(mismatch.into()),
             }
         }
-        self.advance(Progress { matched: last.map(|id| id.index), ..progress });
+        self.advance(PeerProgress { matched: last.map(|id| id.index), ..progress });
         Ok(vote)
     }
 
     async fn call(
         &self,
         method: Method,
-        progress: Progress,
+        progress: PeerProgress,
         body: Bytes,
         option: &RPCOption,
     ) -> Result<Bytes, CallFailure> {
@@ -250,12 +250,12 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         option: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let committed = rpc.leader_commit.map(|id| id.index);
-        let progress = self.advance(Progress { committed, ..Progress::of(rpc.vote) });
+        let progress = self.advance(PeerProgress { committed, ..PeerProgress::of(rpc.vote) });
         let body = self.call(Method::AppendEntries, progress, wire::encode_append(&rpc), &option).await?;
         let response = wire::decode_append_reply(body, &rpc).map_err(CallFailure::from)?;
         match &response {
             Ok(last) => {
-                self.advance(Progress { matched: last.map(|id| id.index), ..progress });
+                self.advance(PeerProgress { matched: last.map(|id| id.index), ..progress });
             }
             // openraft asserts that a follower's log never goes backwards.
             Err(AppendError::Conflict { log_id, .. }) if Some(log_id.index) <= progress.matched => {
@@ -271,7 +271,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let body = self.call(Method::Vote, Progress::of(rpc.vote), wire::encode_vote(&rpc), &option).await?;
+        let body =
+            self.call(Method::Vote, PeerProgress::of(rpc.vote), wire::encode_vote(&rpc), &option).await?;
         Ok(wire::decode_vote_reply(body).map_err(CallFailure::from)?)
     }
 

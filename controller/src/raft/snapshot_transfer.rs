@@ -3,19 +3,19 @@
 use bytes::Bytes;
 use vltava_raft_store::{RaftSnapshot, RaftVote, SnapshotMetaRecord};
 
-use super::wire::{Chunk, ChunkPosition, Mismatch};
+use super::wire::{ChunkPosition, SnapshotChunk, SnapshotMismatch};
 
 /// Bytes of a snapshot in one message.
 const CHUNK_BYTES: usize = 1 << 20;
 
 /// There is at least one chunk, also for an empty snapshot.
-pub(crate) fn split(vote: RaftVote, snapshot: RaftSnapshot) -> impl Iterator<Item = Chunk> {
+pub(crate) fn split(vote: RaftVote, snapshot: RaftSnapshot) -> impl Iterator<Item = SnapshotChunk> {
     let meta = SnapshotMetaRecord::new(&snapshot.meta, &snapshot.snapshot);
     let data = Bytes::from(snapshot.snapshot);
     (0..data.len().max(1)).step_by(CHUNK_BYTES).map(move |offset| {
         let end = data.len().min(offset + CHUNK_BYTES);
         let done = end == data.len();
-        Chunk { vote, meta: meta.clone(), offset: offset as u64, data: data.slice(offset..end), done }
+        SnapshotChunk { vote, meta: meta.clone(), offset: offset as u64, data: data.slice(offset..end), done }
     })
 }
 
@@ -31,12 +31,12 @@ impl PartialSnapshot {
     ///
     /// # Errors
     /// The bytes before the chunk are missing.
-    pub(crate) fn add(&mut self, chunk: Chunk) -> Result<Option<RaftSnapshot>, Mismatch> {
+    pub(crate) fn add(&mut self, chunk: SnapshotChunk) -> Result<Option<RaftSnapshot>, SnapshotMismatch> {
         let id = chunk.meta.snapshot_id.clone();
         let received = if id == self.id { self.data.len() as u64 } else { 0 };
         if chunk.offset > received {
             let expect = ChunkPosition { id: id.clone(), offset: 0 };
-            return Err(Mismatch { expect, got: ChunkPosition { id, offset: chunk.offset } });
+            return Err(SnapshotMismatch { expect, got: ChunkPosition { id, offset: chunk.offset } });
         }
         self.id = id;
         self.data.truncate(chunk.offset as usize);
@@ -57,12 +57,12 @@ mod tests {
         RaftSnapshot { meta, snapshot: (0..bytes).map(|at| (at % 251) as u8 ^ index as u8).collect() }
     }
 
-    fn chunks(snapshot: &RaftSnapshot) -> Vec<Chunk> {
+    fn chunks(snapshot: &RaftSnapshot) -> Vec<SnapshotChunk> {
         split(RaftVote::new_committed(2, VoterId::new(1, 1)), snapshot.clone()).collect()
     }
 
     /// Adds chunks of which only the last completes a snapshot.
-    fn assert_joins(partial: &mut PartialSnapshot, chunks: &[&Chunk], expected: &RaftSnapshot) {
+    fn assert_joins(partial: &mut PartialSnapshot, chunks: &[&SnapshotChunk], expected: &RaftSnapshot) {
         let (last, before) = chunks.split_last().unwrap();
         for chunk in before {
             assert!(partial.add((*chunk).clone()).unwrap().is_none());

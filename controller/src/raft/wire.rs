@@ -61,7 +61,7 @@ struct VoteReply {
 
 /// A part of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Chunk {
+pub(crate) struct SnapshotChunk {
     pub vote: RaftVote,
     pub meta: SnapshotMetaRecord,
     pub offset: u64,
@@ -74,13 +74,13 @@ pub(crate) struct Chunk {
 pub(crate) enum ChunkResponse {
     /// With the receiver's vote.
     Received(VoteRecord),
-    Mismatch(Mismatch),
+    Mismatch(SnapshotMismatch),
 }
 
 /// The receiver lacks the bytes before a chunk, and wants the snapshot from its beginning.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("the first {} bytes of snapshot {} have not arrived", got.offset, got.id)]
-pub(crate) struct Mismatch {
+pub(crate) struct SnapshotMismatch {
     pub expect: ChunkPosition,
     pub got: ChunkPosition,
 }
@@ -211,18 +211,18 @@ pub(crate) fn decode_vote_reply(body: Bytes) -> Result<VoteResponse<TypeConfig>,
     Ok(VoteResponse { vote: vote.into(), vote_granted: granted, last_log_id: last.map(Into::into) })
 }
 
-pub(crate) fn encode_chunk(chunk: Chunk) -> Bytes {
-    let Chunk { vote, meta, offset, data, done } = chunk;
+pub(crate) fn encode_chunk(chunk: SnapshotChunk) -> Bytes {
+    let SnapshotChunk { vote, meta, offset, data, done } = chunk;
     frame(&SnapshotHeader { vote: vote.into(), meta, offset, done }, &[&data])
 }
 
-pub(crate) fn decode_chunk(body: Bytes) -> Result<Chunk, WireError> {
+pub(crate) fn decode_chunk(body: Bytes) -> Result<SnapshotChunk, WireError> {
     let (SnapshotHeader { vote, meta, offset, done }, data) = unframe(body)?;
     // openraft would panic.
     if meta.last_log_id.is_some_and(|last| last.leader_id.term > vote.term) {
         return Err(error("the snapshot is of a later term than its sender"));
     }
-    Ok(Chunk { vote: vote.into(), meta, offset, data, done })
+    Ok(SnapshotChunk { vote: vote.into(), meta, offset, data, done })
 }
 
 pub(crate) fn encode_chunk_response(response: &ChunkResponse) -> Bytes {
@@ -324,7 +324,13 @@ mod tests {
                 ..Default::default()
             };
             let meta = SnapshotMetaRecord::new(&meta, &[]);
-            Chunk { vote: vote(), meta, offset: 1 << 20, data: Bytes::from_static(&[1, 2, 3]), done: true }
+            SnapshotChunk {
+                vote: vote(),
+                meta,
+                offset: 1 << 20,
+                data: Bytes::from_static(&[1, 2, 3]),
+                done: true,
+            }
         };
         assert_eq!(decode_chunk(encode_chunk(chunk(7))).unwrap(), chunk(7));
         assert!(decode_chunk(encode_chunk(chunk(8))).is_err());
