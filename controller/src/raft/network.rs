@@ -25,8 +25,9 @@ use vltava_transport::Dialer;
 
 use super::addresses::Addresses;
 use super::local_node::LocalNode;
-use super::wire::{self, ChunkResponse, SnapshotMismatch, WireError};
-use super::{reverts, snapshot_transfer};
+use super::reverts;
+use super::snapshot_transfer::{ChunkRefusal, SnapshotSender};
+use super::wire::{self, WireError};
 
 /// The largest message between controllers, in bytes: above the largest entry with room for its header.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
@@ -96,7 +97,12 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerClient;
 
     async fn new_client(&mut self, target: VoterId, node: &VoterNode) -> PeerClient {
-        PeerClient { network: self.clone(), target, member_address: node.address.clone() }
+        PeerClient {
+            network: self.clone(),
+            target,
+            member_address: node.address.clone(),
+            snapshots: SnapshotSender::default(),
+        }
     }
 }
 
@@ -107,6 +113,7 @@ pub(crate) struct PeerClient {
     target: VoterId,
     /// Its address in the membership.
     member_address: String,
+    snapshots: SnapshotSender,
 }
 
 /// What this controller knows of a peer's log as the leader of one term.
@@ -136,7 +143,7 @@ enum CallFailure {
     #[error("it lacks entries that it has acknowledged: its disk was reverted")]
     Reverted,
     #[error("{0}")]
-    Mismatch(#[from] SnapshotMismatch),
+    ChunkRefused(#[from] ChunkRefusal),
 }
 
 impl From<CallFailure> for RPCError<TypeConfig> {
@@ -181,24 +188,27 @@ impl PeerClient {
 
     /// Returns the peer's vote. It has installed the snapshot unless that is higher.
     async fn send_snapshot(
-        &self,
+        &mut self,
         vote: RaftVote,
         snapshot: RaftSnapshot,
         option: &RPCOption,
     ) -> Result<RaftVote, CallFailure> {
         let progress = self.advance(PeerProgress::of(vote));
         let last = snapshot.meta.last_log_id;
-        for chunk in snapshot_transfer::split(vote, snapshot) {
+        let mut sender = std::mem::take(&mut self.snapshots);
+        let client = &*self;
+        let call = |chunk| async move {
             let body =
-                self.call(Method::InstallSnapshot, progress, wire::encode_chunk(chunk), option).await?;
-            match wire::decode_chunk_response(body)? {
-                ChunkResponse::Received(theirs) if RaftVote::from(theirs) > vote => return Ok(theirs.into()),
-                ChunkResponse::Received(_) => {}
-                ChunkResponse::Mismatch(mismatch) => return Err(mismatch.into()),
-            }
+                client.call(Method::InstallSnapshot, progress, wire::encode_chunk(chunk), option).await?;
+            Ok::<_, CallFailure>(wire::decode_chunk_response(body)?)
+        };
+        let sent = sender.send(vote, snapshot, call).await;
+        self.snapshots = sender;
+        let theirs = sent?;
+        if theirs == vote {
+            self.advance(PeerProgress { matched: last.map(|id| id.index), ..progress });
         }
-        self.advance(PeerProgress { matched: last.map(|id| id.index), ..progress });
-        Ok(vote)
+        Ok(theirs)
     }
 
     async fn call(

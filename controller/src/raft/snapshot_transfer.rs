@@ -1,9 +1,11 @@
-//! Splits a snapshot into chunks for a follower, and joins them there.
+//! Sends a snapshot to a follower in chunks, and joins them there.
+
+use std::cmp::Ordering;
 
 use bytes::Bytes;
 use vltava_raft_store::{RaftSnapshot, RaftVote, SnapshotMetaRecord};
 
-use super::wire::{ChunkPosition, SnapshotChunk, SnapshotMismatch};
+use super::wire::{ChunkPosition, ChunkResponse, SnapshotChunk, SnapshotMismatch};
 
 /// Bytes of a snapshot in one message.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -17,6 +19,58 @@ pub(crate) fn split(vote: RaftVote, snapshot: RaftSnapshot) -> impl Iterator<Ite
         let done = end == data.len();
         SnapshotChunk { vote, meta: meta.clone(), offset: offset as u64, data: data.slice(offset..end), done }
     })
+}
+
+/// Why a follower has not taken a chunk.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ChunkRefusal {
+    #[error("{0}")]
+    Mismatch(SnapshotMismatch),
+    /// Only reverted disks give a term two leaders. openraft would count the snapshot as installed.
+    #[error("it follows another leader of the same term")]
+    OtherLeader,
+}
+
+/// Sends snapshots to one follower. A failed transfer resumes at the chunk that failed, so that it also completes on
+/// a link that keeps breaking.
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotSender {
+    /// The chunk that was sent last, if no response has arrived for it.
+    unacknowledged: Option<ChunkPosition>,
+}
+
+impl SnapshotSender {
+    /// Returns the follower's vote. It has installed the snapshot unless that is higher than `vote`.
+    pub(crate) async fn send<E: From<ChunkRefusal>, F: Future<Output = Result<ChunkResponse, E>>>(
+        &mut self,
+        vote: RaftVote,
+        snapshot: RaftSnapshot,
+        mut call: impl FnMut(SnapshotChunk) -> F,
+    ) -> Result<RaftVote, E> {
+        for chunk in split(vote, snapshot) {
+            let position = ChunkPosition { id: chunk.meta.snapshot_id.clone(), offset: chunk.offset };
+            if self
+                .unacknowledged
+                .as_ref()
+                .is_some_and(|it| it.id == position.id && position.offset < it.offset)
+            {
+                continue;
+            }
+            self.unacknowledged = Some(position);
+            let response = call(chunk).await?;
+            self.unacknowledged = None;
+            let theirs: RaftVote = match response {
+                ChunkResponse::Received(theirs) => theirs.into(),
+                ChunkResponse::Mismatch(mismatch) => return Err(ChunkRefusal::Mismatch(mismatch).into()),
+            };
+            match theirs.partial_cmp(&vote) {
+                Some(Ordering::Less | Ordering::Equal) => {}
+                Some(Ordering::Greater) => return Ok(theirs),
+                None => return Err(ChunkRefusal::OtherLeader.into()),
+            }
+        }
+        Ok(vote)
+    }
 }
 
 /// The chunks that have arrived of the latest snapshot.
@@ -57,8 +111,84 @@ mod tests {
         RaftSnapshot { meta, snapshot: (0..bytes).map(|at| (at % 251) as u8 ^ index as u8).collect() }
     }
 
+    fn leader(term: u64, node: u32) -> RaftVote {
+        RaftVote::new_committed(term, VoterId::new(node, 1))
+    }
+
     fn chunks(snapshot: &RaftSnapshot) -> Vec<SnapshotChunk> {
-        split(RaftVote::new_committed(2, VoterId::new(1, 1)), snapshot.clone()).collect()
+        split(leader(2, 1), snapshot.clone()).collect()
+    }
+
+    #[derive(Debug, PartialEq, Eq, thiserror::Error)]
+    enum Failure {
+        #[error("the link broke")]
+        Link,
+        #[error("{0}")]
+        Refusal(#[from] ChunkRefusal),
+    }
+
+    /// A sender that leads term 2, and its follower.
+    struct Link {
+        sender: SnapshotSender,
+        follower_vote: RaftVote,
+        partial: PartialSnapshot,
+        installed: Option<RaftSnapshot>,
+    }
+
+    impl Link {
+        fn new(follower_vote: RaftVote) -> Self {
+            Self { sender: Default::default(), follower_vote, partial: Default::default(), installed: None }
+        }
+
+        /// The response to the chunk after the first `responses` is lost.
+        async fn send(&mut self, snapshot: &RaftSnapshot, mut responses: u32) -> Result<RaftVote, Failure> {
+            let call = |chunk| {
+                let response = match self.partial.add(chunk) {
+                    Ok(whole) => {
+                        self.installed = whole;
+                        ChunkResponse::Received(self.follower_vote.into())
+                    }
+                    Err(mismatch) => ChunkResponse::Mismatch(mismatch),
+                };
+                let result = if responses == 0 { Err(Failure::Link) } else { Ok(response) };
+                responses = responses.saturating_sub(1);
+                std::future::ready(result)
+            };
+            self.sender.send(leader(2, 1), snapshot.clone(), call).await
+        }
+
+        fn has_installed(&self, snapshot: &RaftSnapshot) -> bool {
+            self.installed.as_ref().is_some_and(|it| it.snapshot == snapshot.snapshot)
+        }
+    }
+
+    #[tokio::test]
+    async fn a_failed_transfer_resumes_at_the_chunk_that_failed() {
+        let sent = snapshot(7, 4 * CHUNK_BYTES);
+        let mut link = Link::new(leader(2, 1));
+        assert_eq!(link.send(&sent, 1).await, Err(Failure::Link));
+        assert_eq!(link.send(&sent, 1).await, Err(Failure::Link));
+        assert_eq!(link.send(&sent, 2).await, Ok(leader(2, 1)));
+        assert!(link.has_installed(&sent));
+    }
+
+    #[tokio::test]
+    async fn a_transfer_starts_over_for_a_newer_snapshot_or_a_restarted_follower() {
+        let (older, newer) = (snapshot(7, 3 * CHUNK_BYTES), snapshot(8, 3 * CHUNK_BYTES));
+        let mut link = Link::new(leader(2, 1));
+        assert_eq!(link.send(&older, 2).await, Err(Failure::Link));
+        assert_eq!(link.send(&newer, 1).await, Err(Failure::Link));
+        link.partial = PartialSnapshot::default();
+        assert!(matches!(link.send(&newer, 3).await, Err(Failure::Refusal(ChunkRefusal::Mismatch(_)))));
+        assert_eq!(link.send(&newer, 3).await, Ok(leader(2, 1)));
+        assert!(link.has_installed(&newer));
+    }
+
+    #[tokio::test]
+    async fn a_follower_of_another_leader_does_not_count_as_having_installed_the_snapshot() {
+        let sent = snapshot(7, 1);
+        assert_eq!(Link::new(leader(3, 2)).send(&sent, 1).await, Ok(leader(3, 2)));
+        assert_eq!(Link::new(leader(2, 2)).send(&sent, 1).await, Err(ChunkRefusal::OtherLeader.into()));
     }
 
     /// Adds chunks of which only the last completes a snapshot.

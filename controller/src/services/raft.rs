@@ -1,6 +1,7 @@
 //! The `Raft` service: calls from other controllers' Raft. Each call's sender and target are checked before
 //! Raft sees it.
 
+use std::cmp::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -99,12 +100,11 @@ impl Server {
     async fn check_process(&self, sender: VoterId, incarnation_id: &[u8]) -> Result<(), Status> {
         let addresses = self.peers.addresses();
         let membership = self.raft.metrics().borrow_watched().membership_config.clone();
-        // A candidate of release 0.5.0 names no process, and one that this log does not know yet has no address.
-        let (Some(process), Some(node)) =
-            (IncarnationId::from_slice(incarnation_id), membership.membership().get_node(&sender))
-        else {
-            return Ok(());
-        };
+        let process = IncarnationId::from_slice(incarnation_id).ok_or_else(|| {
+            invalid(format!("controller {sender} names no incarnation id: it needs release 0.6.0 or later"))
+        })?;
+        // A candidate that this log does not know yet has no address.
+        let Some(node) = membership.membership().get_node(&sender) else { return Ok(()) };
         let address = addresses.of(sender, &node.address);
         if addresses.process(sender) != Some(process) {
             // After a reboot, the connection to its previous process may be half-open, and would delay the election.
@@ -184,7 +184,12 @@ impl RaftService for Server {
         self.check_vote(sender, &rpc.vote)?;
         let entries = rpc.entries.iter().map(|entry| entry.log_id);
         self.check_history(sender, &rpc.vote, rpc.prev_log_id.into_iter().chain(entries))?;
+        let has_entries = !rpc.entries.is_empty();
         let reply = self.raft.append_entries(rpc).await.map_err(stopped)?;
+        if has_entries && reply.is_ok() {
+            // A leader sends either entries or a snapshot, so any transfer was abandoned.
+            *self.partial_snapshot.locked() = PartialSnapshot::default();
+        }
         if !matches!(reply, Err(AppendError::HigherVote(_))) {
             self.leader_contact.record();
         }
@@ -212,7 +217,7 @@ impl RaftService for Server {
         let vote = rpc.vote;
         let own = self.raft.with_raft_state(|state| *state.vote_ref()).await.map_err(stopped)?;
         // A deposed leader must not disturb the transfer of its successor.
-        if own > vote {
+        if own.partial_cmp(&vote).is_none_or(Ordering::is_gt) {
             return respond(wire::encode_chunk_response(&ChunkResponse::Received(own.into())));
         }
         let added = self.partial_snapshot.locked().add(rpc);

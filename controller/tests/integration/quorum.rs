@@ -6,7 +6,7 @@ use vltava_controller::{ConfiguredVoter, ControllerSettings};
 use vltava_model::ClusterId;
 use vltava_proto::v1::*;
 
-use crate::harness::{Cluster, FakeBroker, WithConfigs, settings, until};
+use crate::harness::{Cluster, FakeBroker, Proxy, WithConfigs, settings, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_forms_fails_over_and_restarts_without_loss() {
@@ -229,6 +229,37 @@ async fn a_late_joiner_gets_a_snapshot() {
     assert_eq!(cluster.handle(4).unwrap().published().image().topic_count(), 60);
     let logs = std::fs::read_dir(cluster.node(4).directory.path().join("metadata/snapshots")).unwrap();
     assert!(logs.count() > 0);
+    cluster.assert_no_fatal_errors();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow; see .ci/test-tiers"]
+async fn a_snapshot_arrives_over_a_link_that_keeps_breaking() {
+    // A little more than one chunk.
+    const BYTE_LIMIT: u64 = 1_200_000;
+    let small = ControllerSettings { records_between_snapshots: 20, entries_kept: 0, ..settings() };
+    let mut cluster = Cluster::start(1, small).await;
+    let _broker = FakeBroker::start(10, 1, cluster.addresses());
+    // Each topic triggers a snapshot, which purges the log up to the previous one.
+    for i in 0..4 {
+        cluster.create_topic(&format!("t{i}"), 10_000).await;
+    }
+    let folder = cluster.node(1).directory.path().join("metadata/snapshots");
+    until("the snapshot is more than one connection carries", async || {
+        let mut sizes =
+            std::fs::read_dir(&folder).ok()?.flat_map(|file| file?.metadata()).map(|file| file.len());
+        sizes.any(|size| size > BYTE_LIMIT).then_some(())
+    })
+    .await;
+    cluster.add_node(2);
+    let proxy = Proxy::start(cluster.node(2).address).await;
+    proxy.byte_limit.send_replace(BYTE_LIMIT);
+    let address = proxy.address.to_string();
+    cluster.node(2).proxy = Some(proxy);
+    cluster.run(2).await.unwrap();
+    cluster.admin().await.add_voter(AddVoterRequest { node_id: 2, address }).await.unwrap();
+    cluster.wait_until_settled().await;
+    assert_eq!(cluster.handle(2).unwrap().published().image().partition_count(), 40_000);
     cluster.assert_no_fatal_errors();
 }
 

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Take};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -76,6 +76,8 @@ pub struct Proxy {
     pub cut: watch::Sender<bool>,
     /// The latency of data sent to the controller.
     pub delay: watch::Sender<Duration>,
+    /// A new connection breaks after it has carried this many bytes to the controller.
+    pub byte_limit: watch::Sender<u64>,
     task: JoinHandle<()>,
 }
 
@@ -91,11 +93,13 @@ impl Proxy {
         let address = listener.local_addr().unwrap();
         let (cut, is_cut) = watch::channel(false);
         let (delay, delayed) = watch::channel(Duration::ZERO);
+        let (byte_limit, limited) = watch::channel(u64::MAX);
         let task = tokio::spawn(async move {
             loop {
                 let (mut from, _) = listener.accept().await.unwrap();
                 let mut is_cut = is_cut.clone();
                 let delayed = delayed.clone();
+                let limit = *limited.borrow();
                 tokio::spawn(async move {
                     if *is_cut.borrow() {
                         return;
@@ -103,20 +107,20 @@ impl Proxy {
                     let Ok(mut to) = tokio::net::TcpStream::connect(to).await else { return };
                     let ((from_read, mut from_write), (mut to_read, to_write)) = (from.split(), to.split());
                     tokio::select! {
-                        _ = copy_delayed(from_read, to_write, delayed) => {}
+                        _ = copy_delayed(from_read.take(limit), to_write, delayed) => {}
                         _ = tokio::io::copy(&mut to_read, &mut from_write) => {}
                         _ = is_cut.wait_for(|cut| *cut) => {}
                     }
                 });
             }
         });
-        Self { address, cut, delay, task }
+        Self { address, cut, delay, byte_limit, task }
     }
 }
 
 /// Copies bytes with a latency; chunks are pipelined, so throughput is not limited.
 async fn copy_delayed(
-    mut from: ReadHalf<'_>,
+    mut from: Take<ReadHalf<'_>>,
     mut to: WriteHalf<'_>,
     delay: watch::Receiver<Duration>,
 ) -> std::io::Result<()> {
