@@ -1,10 +1,8 @@
 //! The thread that owns the log. Requests arrive through one bounded queue and are executed strictly in
-//! order; queued appends share one sync. It does not depend on openraft: results are returned through
-//! callbacks.
+//! order. It does not depend on openraft.
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc::error::TryRecvError;
@@ -19,19 +17,13 @@ use crate::types::{Position, VoteRecord};
 
 /// A sender waits while the queue is full.
 const QUEUE_CAPACITY: usize = 256;
-/// Queued appends are merged up to this size, so that one sync never covers much more.
-const GROUP_BYTES: usize = 4 << 20;
 /// After this much idle time, a committed position that no other write has saved is written on its own.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// An error that several waiters share.
-pub(crate) type SharedError = Arc<LogError>;
-type Responder<T> = oneshot::Sender<Result<T, SharedError>>;
-/// Called once the entries are durable or the log has failed.
-pub(crate) type AppendCallback = Box<dyn FnOnce(Result<(), SharedError>) + Send>;
+pub(crate) type Responder<T> = oneshot::Sender<Result<T, LogError>>;
 
 pub(crate) enum Request {
-    Append(Vec<LogEntry>, AppendCallback),
+    Append(Vec<LogEntry>, Responder<()>),
     TruncateFrom(u64, Responder<()>),
     PurgeUpTo(Position, Responder<()>),
     SaveVote(VoteRecord, Responder<()>),
@@ -190,7 +182,10 @@ impl<L: MetaLog> LogThread<L> {
 
     fn handle(&mut self, request: Request) {
         match request {
-            Request::Append(entries, done) => self.append_group(entries, done),
+            Request::Append(entries, responder) => {
+                let result = self.change(|log| log.append(&entries));
+                self.respond(responder, result);
+            }
             Request::TruncateFrom(index, responder) => {
                 let result = self.change(|log| log.truncate_from(index));
                 self.respond(responder, result);
@@ -214,46 +209,17 @@ impl<L: MetaLog> LogThread<L> {
         }
     }
 
-    /// Appends these entries together with those of the appends queued directly behind them.
-    fn append_group(&mut self, entries: Vec<LogEntry>, done: AppendCallback) {
-        let mut group = entries;
-        let mut callbacks = vec![done];
-        let mut bytes: usize = group.iter().map(|e| e.bytes.len()).sum();
-        while bytes < GROUP_BYTES {
-            match self.deferred.pop_front().map_or_else(|| self.requests.try_recv(), Ok) {
-                Ok(Request::Append(entries, done)) => {
-                    bytes += entries.iter().map(|e| e.bytes.len()).sum::<usize>();
-                    group.extend(entries);
-                    callbacks.push(done);
-                }
-                // A committed position needs no ordering against appends, and must not split every group.
-                Ok(Request::NoteCommitted(committed)) => self.log.note_committed(committed),
-                Ok(other) => {
-                    self.deferred.push_front(other);
-                    break;
-                }
-                Err(_) => break,
-            }
-        }
-        let result = self.change(|log| log.append(&group));
-        let result = self.report_failure(result);
-        for done in callbacks {
-            done(result.clone());
-        }
-    }
-
     fn respond<T>(&self, responder: Responder<T>, result: Result<T, LogError>) {
         // The requester may have been cancelled; the change stays.
         let _ = responder.send(self.report_failure(result));
     }
 
-    fn report_failure<T>(&self, result: Result<T, LogError>) -> Result<T, SharedError> {
-        result.map_err(|error| {
+    fn report_failure<T>(&self, result: Result<T, LogError>) -> Result<T, LogError> {
+        result.inspect_err(|error| {
             // An abandoned change is not a failure: the store is closing.
             if !matches!(error, LogError::DiskFull) {
                 self.failure.report(&format!("Raft log: {error}"));
             }
-            Arc::new(error)
         })
     }
 }

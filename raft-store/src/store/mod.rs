@@ -19,7 +19,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::codec::{decode_entry, encode_entry};
 use crate::failure::FailureReporter;
-use crate::log_thread::{self, Request, SharedError};
+use crate::log_thread::{self, Request, Responder};
 use crate::meta_log::{LogBounds, LogEntry, LogError, MetaLog};
 use crate::space_wait::{RETRY_INTERVAL, SpaceWaits};
 use crate::tail::Tail;
@@ -86,10 +86,7 @@ impl LogStore {
         Ok((Self { requests, tail, snapshotted, failure, options }, LogCloser(thread, space_waits)))
     }
 
-    async fn call<T>(
-        &self,
-        request: impl FnOnce(oneshot::Sender<Result<T, SharedError>>) -> Request,
-    ) -> io::Result<T> {
+    async fn call<T>(&self, request: impl FnOnce(Responder<T>) -> Request) -> io::Result<T> {
         let (responder, response) = oneshot::channel();
         self.send(request(responder)).await?;
         match response.await {
@@ -222,8 +219,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         };
         let encoded: Vec<LogEntry> = entries.iter().map(encode_entry).collect();
         self.tail_mut().push(&entries);
-        self.call(|responder| Request::Append(encoded, Box::new(|result| drop(responder.send(result)))))
-            .await?;
+        self.call(|responder| Request::Append(encoded, responder)).await?;
         self.tail_mut().mark_durable(end);
         callback.io_completed(Ok(()));
         Ok(())
