@@ -296,6 +296,14 @@ mod tests {
     }
 
     #[test]
+    fn an_lz4_frame_has_independent_blocks_and_no_content_size() {
+        // After the magic number: version 1 with independent blocks as the only flag, and blocks of up to 64 KiB.
+        for length in [1, 100_000] {
+            assert_eq!(compressed(Compression::Lz4, &vec![7; length])[4..6], [0b0110_0000, 0x40], "{length}");
+        }
+    }
+
+    #[test]
     fn snappy_is_framed_as_by_javas_client_and_read_raw_too() {
         let data: Vec<u8> = (0..100_000u32).map(|i| (i / 7) as u8).collect();
         let framed = compressed(Compression::Snappy, &data);
