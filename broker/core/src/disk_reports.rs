@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tonic::Status;
 use vltava_model::{DirectoryId, PartitionIndex, TopicId, TopicPartition};
 use vltava_proto::v1::{DirectoryMove, DiskUsage, ReplicaUsage, ReportDisksRequest, ReportDisksResponse};
 use vltava_storage::FileSystemSpace;
+use vltava_threads::OffloadHandle;
 
 use crate::move_queue::{MoveOrigin, QueuedMove};
 use crate::requests::disks;
@@ -32,7 +32,7 @@ struct DirectoryMeasurement {
 #[derive(Default)]
 struct DiskSurvey {
     /// Measurements that have timed out. A hanging disk occupies one thread, and delays only one report.
-    overdue: BTreeMap<DirectoryId, JoinHandle<Option<DirectoryMeasurement>>>,
+    overdue: BTreeMap<DirectoryId, OffloadHandle<Option<DirectoryMeasurement>>>,
     /// The time that the last report's measurements took together.
     cost: Duration,
 }
@@ -188,7 +188,8 @@ mod tests {
         let id = |path: &str| state.directories.with_path(Path::new(path)).unwrap();
         state.directories.fail(id("/failed"), "a test");
         let mut survey = DiskSurvey::default();
-        survey.overdue.insert(id("/hung"), tokio::spawn(std::future::pending()));
+        let (_hung_until_dropped, hung) = std::sync::mpsc::channel();
+        survey.overdue.insert(id("/hung"), vltava_threads::offload(move || hung.recv().ok()));
         let disks = survey.report(&state, false).await.disks;
         let [disk] = &disks[..] else { panic!("{disks:?}") };
         assert_eq!((disk.directory_ids.len(), disk.used_bytes + disk.free_bytes), (2, 1 << 30));

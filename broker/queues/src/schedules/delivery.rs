@@ -6,7 +6,6 @@ use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use vltava_broker_core::requests::{self, inspect};
 use vltava_broker_core::shard::handle::PartitionHandle;
@@ -22,7 +21,7 @@ use vltava_schedule::{
     StepBatches,
 };
 use vltava_storage::{is_full, is_out_of_descriptors};
-use vltava_threads::{joined, offload, offload_waiting};
+use vltava_threads::{OffloadHandle, joined, offload, offload_waiting};
 
 use super::log::{LedLog, LogError};
 use super::{Schedules, Status, state_requests, target};
@@ -267,7 +266,7 @@ struct Deliverer<'a> {
     maintained_at: Instant,
     /// Whether nothing has changed since then.
     is_maintained: bool,
-    merge: Option<JoinHandle<Result<MergedRun, IndexError>>>,
+    merge: Option<OffloadHandle<Result<MergedRun, IndexError>>>,
 }
 
 impl Deliverer<'_> {

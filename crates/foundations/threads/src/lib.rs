@@ -38,7 +38,7 @@ pub use idle_hook::{run_idle_hook, set_idle_hook};
 pub use lock::{lock, read, write};
 pub use notifier::Notifier;
 #[cfg(feature = "runtime")]
-pub use offload::{joined, offload, offload_waiting};
+pub use offload::{OffloadHandle, joined, offload, offload_waiting};
 pub use preemptible::{make_thread_preemptible, run_preemptible};
 pub use simulator::{Simulator, WakeReason, install, simulator};
 pub use thread::{JoinError, JoinHandle, spawn};

@@ -1,20 +1,59 @@
 //! Runs blocking work outside of the runtime's workers.
+//!
+//! The work and its result are boxed, so that tokio's tasks are compiled once and not for each caller.
 
-use tokio::task::JoinHandle;
+use std::any::Any;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::task::{JoinError, JoinHandle};
 
 use crate::simulator::simulator;
 
-/// Runs work that waits for a disk. Under simulation it is an ordinary task, because a simulated disk does
-/// not block.
-pub fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
-    match simulator() {
-        None => tokio::task::spawn_blocking(work),
-        Some(_) => tokio::spawn(async move { work() }),
+type Output = Box<dyn Any + Send>;
+type Work = Box<dyn FnOnce() -> Output + Send>;
+
+/// The result of offloaded work. The work continues if this is dropped.
+#[derive(Debug)]
+pub struct OffloadHandle<T> {
+    task: JoinHandle<Output>,
+    output: PhantomData<fn() -> T>,
+}
+
+impl<T: Send + 'static> OffloadHandle<T> {
+    fn start(spawn: fn(Work) -> JoinHandle<Output>, work: impl FnOnce() -> T + Send + 'static) -> Self {
+        Self { task: spawn(Box::new(|| Box::new(work()))), output: PhantomData }
+    }
+
+    pub fn is_finished(&self) -> bool {
+        self.task.is_finished()
     }
 }
 
-/// The result of offloaded work, or its panic.
-pub async fn joined<T>(work: JoinHandle<T>) -> T {
+impl<T: 'static> Future for OffloadHandle<T> {
+    type Output = Result<T, JoinError>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        Pin::new(&mut self.task)
+            .poll(context)
+            .map_ok(|output| *output.downcast().expect("the work returns a `T`"))
+    }
+}
+
+/// Runs work that waits for a disk. Under simulation it is an ordinary task, because a simulated disk does
+/// not block.
+pub fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> OffloadHandle<T> {
+    OffloadHandle::start(spawn_disk_work, work)
+}
+
+/// Runs work that waits for other threads or tasks; under simulation on a thread of its own.
+pub fn offload_waiting<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> OffloadHandle<T> {
+    OffloadHandle::start(spawn_waiting_work, work)
+}
+
+/// The result of a task or of offloaded work, or its panic.
+pub async fn joined<T>(work: impl Future<Output = Result<T, JoinError>>) -> T {
     match work.await {
         Ok(result) => result,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
@@ -23,8 +62,14 @@ pub async fn joined<T>(work: JoinHandle<T>) -> T {
     }
 }
 
-/// Runs work that waits for other threads or tasks; under simulation on a thread of its own.
-pub fn offload_waiting<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+fn spawn_disk_work(work: Work) -> JoinHandle<Output> {
+    match simulator() {
+        None => tokio::task::spawn_blocking(work),
+        Some(_) => tokio::spawn(async move { work() }),
+    }
+}
+
+fn spawn_waiting_work(work: Work) -> JoinHandle<Output> {
     if simulator().is_none() {
         return tokio::task::spawn_blocking(work);
     }

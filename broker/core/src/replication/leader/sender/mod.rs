@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{Notify, mpsc};
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use vltava_commitlog::log::{ReadBatches, ReadError, SourceSegment};
 use vltava_model::seeded::{SeededBug, seeded};
@@ -19,6 +18,7 @@ use vltava_model::thresholds::Threshold;
 use vltava_model::{Backoff, ErrorCode, Offset};
 use vltava_proto::status;
 use vltava_proto::v1::{self, FollowReply, LeaderMessage, LogStart, ReplicaData, Watermark, follow_reply};
+use vltava_threads::OffloadHandle;
 
 use super::SLOTS_MAX;
 use super::backlog::Backlog;
@@ -95,7 +95,7 @@ pub(super) struct Sender {
 }
 
 /// A disk read in flight for a slot that has fallen behind.
-type ColdRead = JoinHandle<(u32, Result<ReadBatches, ReadError>)>;
+type ColdRead = OffloadHandle<(u32, Result<ReadBatches, ReadError>)>;
 
 impl Sender {
     pub(super) fn new(

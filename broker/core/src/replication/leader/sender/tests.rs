@@ -1,5 +1,6 @@
 //! Messages on a stream, and when they are sent.
 
+use tokio::task::JoinHandle;
 use vltava_commitlog::log::{IndexCache, Log, LogConfig, LogContext, RecoveryInput, TailBudget};
 use vltava_model::batch::{Batch, BatchBuilder, Compression};
 use vltava_model::{LeaderEpoch, NodeId, PartitionIndex, TopicId, TopicPartition};
