@@ -82,8 +82,16 @@ impl Admin {
             let pending = attempt(channel, timeout);
             Box::pin(async move { Ok(pending.await?.map(|message| Box::new(message) as AnyMessage)) })
         };
-        let retries: Pin<Box<dyn Future<Output = _> + Send>> = Box::pin(self.retry(kind, &erased));
-        Ok(*retries.await?.downcast().expect("every attempt returns a T"))
+        Ok(*self.boxed_retry(kind, &erased).await?.downcast().expect("every attempt returns a T"))
+    }
+
+    /// Not generic, so that the retry loop is compiled in this crate and not in each that calls an RPC.
+    fn boxed_retry<'a>(
+        &'a self,
+        kind: CallKind,
+        attempt: &'a Attempt<'a, AnyMessage>,
+    ) -> Pin<Box<dyn Future<Output = Result<AnyMessage, ClientError>> + Send + 'a>> {
+        Box::pin(self.retry(kind, attempt))
     }
 
     async fn retry(

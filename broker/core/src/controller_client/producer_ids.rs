@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::Notify;
 use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, ProducerId, Refusal};
@@ -101,15 +102,17 @@ impl ProducerIds {
     }
 
     /// Gets a new block if no id is left. Fails if no controller grants one in time.
-    pub async fn refill(&self) -> Result<(), Refusal> {
-        let is_enough = || self.blocks().len() > 0;
-        if is_enough() {
-            return Ok(());
-        }
-        let allocation = tokio::time::timeout(REFILL_TIMEOUT, self.allocate(is_enough));
-        allocation.await.unwrap_or_else(|_| {
-            let message = "no controller has granted producer ids in time: try again";
-            Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, message))
+    pub fn refill(&self) -> BoxFuture<'_, Result<(), Refusal>> {
+        Box::pin(async move {
+            let is_enough = || self.blocks().len() > 0;
+            if is_enough() {
+                return Ok(());
+            }
+            let allocation = tokio::time::timeout(REFILL_TIMEOUT, self.allocate(is_enough));
+            allocation.await.unwrap_or_else(|_| {
+                let message = "no controller has granted producer ids in time: try again";
+                Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, message))
+            })
         })
     }
 

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::transport::Channel;
@@ -25,72 +26,80 @@ const CONTROLLERS_MAX: usize = 64;
 
 /// Describes the quorum within seconds, including which members do not respond. If none does, the error lists
 /// each address with its failure.
-pub async fn describe(state: &BrokerState) -> Result<DescribeQuorumResponse, Refusal> {
-    let mut responses = Vec::new();
-    // Its address need not be among the configured ones.
-    if let Some(active) = state.controller.active() {
-        responses.extend(query(active).await);
-    }
-    let mut queried = BTreeMap::new();
-    let mut outvoted = BTreeSet::new();
-    let mut directories = BTreeMap::new();
-    let mut conditions = BTreeMap::new();
-    let mut to_query: BTreeSet<String> = state.options.controllers.iter().cloned().collect();
-    while !to_query.is_empty() {
-        let mut requests = JoinSet::new();
-        for address in std::mem::take(&mut to_query) {
-            let dialer = state.options.dialer.clone();
-            requests.spawn(async move {
-                let response = match channel::lazy(&dialer, &address) {
-                    Ok(channel) => query(channel).await,
-                    Err(error) => Err(Status::unavailable(error.to_string())),
-                };
-                (address, response)
-            });
+pub fn describe(state: &BrokerState) -> BoxFuture<'_, Result<DescribeQuorumResponse, Refusal>> {
+    Box::pin(async move {
+        let mut responses = Vec::new();
+        // Its address need not be among the configured ones.
+        if let Some(active) = state.controller.active() {
+            responses.extend(query(active).await);
         }
-        while let Some(Ok((address, response))) = requests.join_next().await {
-            // A status with details comes from a running controller.
-            let silence =
-                response.as_ref().err().filter(|status| status.details().is_empty()).map(status::cause_of);
-            if response.as_ref().is_err_and(status::is_outvoted) {
-                outvoted.insert(address.clone());
+        let mut queried = BTreeMap::new();
+        let mut outvoted = BTreeSet::new();
+        let mut directories = BTreeMap::new();
+        let mut conditions = BTreeMap::new();
+        let mut to_query: BTreeSet<String> = state.options.controllers.iter().cloned().collect();
+        while !to_query.is_empty() {
+            let mut requests = JoinSet::new();
+            for address in std::mem::take(&mut to_query) {
+                let dialer = state.options.dialer.clone();
+                requests.spawn(async move {
+                    let response = match channel::lazy(&dialer, &address) {
+                        Ok(channel) => query(channel).await,
+                        Err(error) => Err(Status::unavailable(error.to_string())),
+                    };
+                    (address, response)
+                });
             }
-            if let Ok(response) = &response {
-                directories.insert(address.clone(), response.describer_directory_id.clone());
-                if let Some(condition) = response.describer_condition.clone() {
-                    let clock_error_ms = state
-                        .clock
-                        .certain_ms()
-                        .map_or(0, |now_ms| condition.clock_ms.saturating_sub(now_ms));
-                    conditions.insert(address.clone(), ControllerCondition { clock_error_ms, ..condition });
+            while let Some(Ok((address, response))) = requests.join_next().await {
+                // A status with details comes from a running controller.
+                let silence = response
+                    .as_ref()
+                    .err()
+                    .filter(|status| status.details().is_empty())
+                    .map(status::cause_of);
+                if response.as_ref().is_err_and(status::is_outvoted) {
+                    outvoted.insert(address.clone());
                 }
+                if let Ok(response) = &response {
+                    directories.insert(address.clone(), response.describer_directory_id.clone());
+                    if let Some(condition) = response.describer_condition.clone() {
+                        let clock_error_ms = state
+                            .clock
+                            .certain_ms()
+                            .map_or(0, |now_ms| condition.clock_ms.saturating_sub(now_ms));
+                        conditions
+                            .insert(address.clone(), ControllerCondition { clock_error_ms, ..condition });
+                    }
+                }
+                queried.insert(address, silence);
+                responses.extend(response);
             }
-            queried.insert(address, silence);
-            responses.extend(response);
+            // The responses may name controllers that were added later.
+            let named =
+                responses.iter().flat_map(|response| response.voters.iter().chain(&response.observers));
+            let named = named
+                .map(|replica| &replica.address)
+                .filter(|it| !it.is_empty() && !queried.contains_key(*it));
+            to_query = named.take(CONTROLLERS_MAX.saturating_sub(queried.len())).cloned().collect();
         }
-        // The responses may name controllers that were added later.
-        let named = responses.iter().flat_map(|response| response.voters.iter().chain(&response.observers));
-        let named =
-            named.map(|replica| &replica.address).filter(|it| !it.is_empty() && !queried.contains_key(*it));
-        to_query = named.take(CONTROLLERS_MAX.saturating_sub(queried.len())).cloned().collect();
-    }
-    let Some(mut quorum) = merge(responses) else {
-        let silent = queried.iter().map(|(address, why)| {
-            format!("{address}: {}", why.as_deref().unwrap_or("it knows no active controller"))
-        });
-        let silent = silent.collect::<Vec<_>>().join("; ");
-        let message = format!("no controller describes the quorum: {silent}");
-        return Err(Refusal::new(ErrorCode::BrokerNotAvailable, message));
-    };
-    for replica in quorum.voters.iter_mut().chain(&mut quorum.observers) {
-        replica.silence = queried.get(&replica.address).cloned().flatten();
-        replica.is_outvoted = outvoted.contains(&replica.address);
-        replica.condition = conditions.get(&replica.address).cloned();
-        let is_other = |id: &&bytes::Bytes| **id != replica.directory_id;
-        replica.answering_directory_id =
-            directories.get(&replica.address).filter(is_other).cloned().unwrap_or_default();
-    }
-    Ok(quorum)
+        let Some(mut quorum) = merge(responses) else {
+            let silent = queried.iter().map(|(address, why)| {
+                format!("{address}: {}", why.as_deref().unwrap_or("it knows no active controller"))
+            });
+            let silent = silent.collect::<Vec<_>>().join("; ");
+            let message = format!("no controller describes the quorum: {silent}");
+            return Err(Refusal::new(ErrorCode::BrokerNotAvailable, message));
+        };
+        for replica in quorum.voters.iter_mut().chain(&mut quorum.observers) {
+            replica.silence = queried.get(&replica.address).cloned().flatten();
+            replica.is_outvoted = outvoted.contains(&replica.address);
+            replica.condition = conditions.get(&replica.address).cloned();
+            let is_other = |id: &&bytes::Bytes| **id != replica.directory_id;
+            replica.answering_directory_id =
+                directories.get(&replica.address).filter(is_other).cloned().unwrap_or_default();
+        }
+        Ok(quorum)
+    })
 }
 
 async fn query(channel: Channel) -> Result<DescribeQuorumResponse, Status> {

@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use vltava_model::configs::table::{DELIVER_TO, maps_principals};
 use vltava_model::{ErrorCode, MetadataOffset, Refusal, TopicId};
 use vltava_proto::status;
@@ -75,43 +76,48 @@ macro_rules! forward_and_wait {
 ///
 /// # Errors
 /// When none was created.
-pub async fn create_topics(
-    state: &BrokerState,
-    caller: &Caller,
+pub fn create_topics<'a>(
+    state: &'a BrokerState,
+    caller: &'a Caller,
     mut request: v1::CreateTopicsRequest,
-) -> Result<v1::CreateTopicsResponse, Refusal> {
-    let refused = remove_refused(&mut request.topics, |topic| {
-        let refusal = authorise_create(caller, &topic.name)
-            .and_then(|()| authorise_target(caller, &topic.configs))
-            .and_then(|()| check_store(&state.options, &topic.configs))
-            .err()?;
-        let name = topic.name.clone();
-        Some(v1::CreatedTopic { name, error: Some(refusal.into()), ..v1::CreatedTopic::default() })
-    });
-    if request.topics.is_empty() && !refused.is_empty() {
-        let metadata_offset = state.image().offset().get();
-        return Ok(v1::CreateTopicsResponse { topics: merge_in_order(refused, Vec::new()), metadata_offset });
-    }
-    request.topic_ids = request.topics.iter().map(random_topic_id).collect();
-    let mut retry = Retry::within(CREATE_RETRY_TIMEOUT);
-    loop {
-        let created: Result<_, Refusal> = forward_and_wait!(state, caller, request, admin::create_topics);
-        match created {
-            // The topic ids tell the controller whether this same request created them.
-            Err(refusal) => {
-                if refusal.code != ErrorCode::RequestTimedOut || !retry.pause().await {
-                    return Err(refusal);
+) -> BoxFuture<'a, Result<v1::CreateTopicsResponse, Refusal>> {
+    Box::pin(async move {
+        let refused = remove_refused(&mut request.topics, |topic| {
+            let refusal = authorise_create(caller, &topic.name)
+                .and_then(|()| authorise_target(caller, &topic.configs))
+                .and_then(|()| check_store(&state.options, &topic.configs))
+                .err()?;
+            let name = topic.name.clone();
+            Some(v1::CreatedTopic { name, error: Some(refusal.into()), ..v1::CreatedTopic::default() })
+        });
+        if request.topics.is_empty() && !refused.is_empty() {
+            let metadata_offset = state.image().offset().get();
+            return Ok(v1::CreateTopicsResponse {
+                topics: merge_in_order(refused, Vec::new()),
+                metadata_offset,
+            });
+        }
+        request.topic_ids = request.topics.iter().map(random_topic_id).collect();
+        let mut retry = Retry::within(CREATE_RETRY_TIMEOUT);
+        loop {
+            let created: Result<_, Refusal> = forward_and_wait!(state, caller, request, admin::create_topics);
+            match created {
+                // The topic ids tell the controller whether this same request created them.
+                Err(refusal) => {
+                    if refusal.code != ErrorCode::RequestTimedOut || !retry.pause().await {
+                        return Err(refusal);
+                    }
+                    tracing::info!(%refusal, "retrying a CreateTopics request that timed out");
                 }
-                tracing::info!(%refusal, "retrying a CreateTopics request that timed out");
-            }
-            Ok(v1::CreateTopicsResponse { topics, metadata_offset }) => {
-                return Ok(v1::CreateTopicsResponse {
-                    topics: merge_in_order(refused, topics),
-                    metadata_offset,
-                });
+                Ok(v1::CreateTopicsResponse { topics, metadata_offset }) => {
+                    return Ok(v1::CreateTopicsResponse {
+                        topics: merge_in_order(refused, topics),
+                        metadata_offset,
+                    });
+                }
             }
         }
-    }
+    })
 }
 
 fn random_topic_id(_: &v1::NewTopic) -> bytes::Bytes {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use vltava_commitlog::log::{LogReader, ReadError};
@@ -94,27 +95,29 @@ impl Backlog {
 }
 
 /// Queries the leaders: one result for each query, in order; `None` where no leader responds.
-pub async fn measure(state: &Arc<BrokerState>, queries: &[Query]) -> Vec<Option<Backlog>> {
-    let image = state.image();
-    let mut by_leader: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-    for (index, query) in queries.iter().enumerate() {
-        if let Some(leader) = image.partition(query.partition).and_then(|partition| partition.leader) {
-            by_leader.entry(leader).or_default().push(index);
+pub fn measure<'a>(state: &'a Arc<BrokerState>, queries: &'a [Query]) -> BoxFuture<'a, Vec<Option<Backlog>>> {
+    Box::pin(async move {
+        let image = state.image();
+        let mut by_leader: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
+        for (index, query) in queries.iter().enumerate() {
+            if let Some(leader) = image.partition(query.partition).and_then(|partition| partition.leader) {
+                by_leader.entry(leader).or_default().push(index);
+            }
         }
-    }
-    let mut tasks = JoinSet::new();
-    for (leader, indexes) in by_leader {
-        let state = state.clone();
-        let queries = indexes.iter().map(|index| queries[*index].clone()).collect::<Vec<_>>();
-        tasks.spawn(async move { (indexes, measure_on(&state, leader, &queries).await) });
-    }
-    let mut found = vec![None; queries.len()];
-    for (indexes, responses) in tasks.join_all().await {
-        for (index, response) in indexes.into_iter().zip(responses) {
-            found[index] = response;
+        let mut tasks = JoinSet::new();
+        for (leader, indexes) in by_leader {
+            let state = state.clone();
+            let queries = indexes.iter().map(|index| queries[*index].clone()).collect::<Vec<_>>();
+            tasks.spawn(async move { (indexes, measure_on(&state, leader, &queries).await) });
         }
-    }
-    found
+        let mut found = vec![None; queries.len()];
+        for (indexes, responses) in tasks.join_all().await {
+            for (index, response) in indexes.into_iter().zip(responses) {
+                found[index] = response;
+            }
+        }
+        found
+    })
 }
 
 async fn measure_on(state: &Arc<BrokerState>, leader: NodeId, queries: &[Query]) -> Vec<Option<Backlog>> {
@@ -147,48 +150,51 @@ async fn measure_remote(state: &BrokerState, leader: NodeId, queries: &[Query]) 
 }
 
 /// Measures partitions that are led here: one result for each query, in order.
-pub async fn measure_local(state: &Arc<BrokerState>, queries: Vec<Query>) -> Vec<Option<Backlog>> {
-    let mut responses = Vec::with_capacity(queries.len());
-    let mut lookups = Vec::new();
-    let mut downloads = JoinSet::new();
-    let download_slots = Arc::new(Semaphore::new(DOWNLOADS_MAX));
-    let throttled: BTreeSet<String> =
-        state.access().throttled_clients().into_iter().map(|client| client.client_id).collect();
-    for (at, query) in queries.into_iter().enumerate() {
-        let led = state
-            .partition(query.partition)
-            .and_then(|handle| leader_backlog(&handle).map(|led| (handle, led)));
-        let is_throttled = query.client_id.is_some_and(|id| throttled.contains(&*id));
-        responses.push(led.as_ref().map(|(_, (backlog, _))| Backlog { is_throttled, ..*backlog }));
-        if let (Some((handle, (backlog, reader))), Some(from)) = (led, query.from)
-            && backlog.offsets(from) > 0
-        {
-            let from = from.max(backlog.log_start);
-            if remote::is_remote(handle.shared(), from) {
-                let scan = scan_remote(state.clone(), handle.clone(), from, download_slots.clone());
-                downloads.spawn(async move { Some((at, scan.await?)) });
+pub fn measure_local(state: &Arc<BrokerState>, queries: Vec<Query>) -> BoxFuture<'_, Vec<Option<Backlog>>> {
+    Box::pin(async move {
+        let mut responses = Vec::with_capacity(queries.len());
+        let mut lookups = Vec::new();
+        let mut downloads = JoinSet::new();
+        let download_slots = Arc::new(Semaphore::new(DOWNLOADS_MAX));
+        let throttled: BTreeSet<String> =
+            state.access().throttled_clients().into_iter().map(|client| client.client_id).collect();
+        for (at, query) in queries.into_iter().enumerate() {
+            let led = state
+                .partition(query.partition)
+                .and_then(|handle| leader_backlog(&handle).map(|led| (handle, led)));
+            let is_throttled = query.client_id.is_some_and(|id| throttled.contains(&*id));
+            responses.push(led.as_ref().map(|(_, (backlog, _))| Backlog { is_throttled, ..*backlog }));
+            if let (Some((handle, (backlog, reader))), Some(from)) = (led, query.from)
+                && backlog.offsets(from) > 0
+            {
+                let from = from.max(backlog.log_start);
+                if remote::is_remote(handle.shared(), from) {
+                    let scan = scan_remote(state.clone(), handle.clone(), from, download_slots.clone());
+                    downloads.spawn(async move { Some((at, scan.await?)) });
+                }
+                lookups.push((at, handle, reader, from, backlog.end));
             }
-            lookups.push((at, handle, reader, from, backlog.end));
         }
-    }
-    if lookups.is_empty() {
-        return responses;
-    }
-    let deadline = Instant::now() + LOOKUP_TIMEOUT;
-    let lookup = vltava_threads::offload(move || {
-        let in_time = lookups.into_iter().take_while(|_| Instant::now() < deadline);
-        let found =
-            in_time.map(|(at, handle, reader, from, end)| (at, scan_unread(&handle, &reader, from, end)));
-        found.collect::<Vec<_>>()
-    });
-    let found = lookup.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
-    // The results of downloads come last, and replace the estimates.
-    for (at, unread) in found.into_iter().chain(downloads.join_all().await.into_iter().flatten()) {
-        if let Some(response) = &mut responses[at] {
-            response.add(Unread { timestamp_ms: unread.timestamp_ms.or(response.timestamp_ms), ..unread });
+        if lookups.is_empty() {
+            return responses;
         }
-    }
-    responses
+        let deadline = Instant::now() + LOOKUP_TIMEOUT;
+        let lookup = vltava_threads::offload(move || {
+            let in_time = lookups.into_iter().take_while(|_| Instant::now() < deadline);
+            let found =
+                in_time.map(|(at, handle, reader, from, end)| (at, scan_unread(&handle, &reader, from, end)));
+            found.collect::<Vec<_>>()
+        });
+        let found = lookup.await.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
+        // The results of downloads come last, and replace the estimates.
+        for (at, unread) in found.into_iter().chain(downloads.join_all().await.into_iter().flatten()) {
+            if let Some(response) = &mut responses[at] {
+                response
+                    .add(Unread { timestamp_ms: unread.timestamp_ms.or(response.timestamp_ms), ..unread });
+            }
+        }
+        responses
+    })
 }
 
 /// A leader's offsets, without a lookup in the log; `None` until its high watermark has reached its own

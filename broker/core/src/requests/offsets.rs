@@ -1,5 +1,6 @@
 //! Looks up offsets (earliest, latest, by timestamp), and deletes the records below one.
 
+use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 use vltava_commitlog::log::{LogReader, ReadError};
 use vltava_model::seeded::{SeededBug, seeded};
@@ -43,77 +44,80 @@ pub struct OffsetLookup {
 }
 
 /// Looks up an offset of a partition that this broker leads in the epoch that the client expects.
-pub async fn find(
-    state: &BrokerState,
-    handle: &PartitionHandle,
+pub fn find<'a>(
+    state: &'a BrokerState,
+    handle: &'a PartitionHandle,
     expected_epoch: Option<LeaderEpoch>,
     at: OffsetSpec,
     isolation: Isolation,
-) -> Result<OffsetLookup, Refusal> {
-    let shared = handle.shared();
-    let explain = |code| explain(state, handle.partition(), code);
-    let (epoch, epoch_start, reader) = shared.check_leader(expected_epoch).map_err(explain)?;
-    let found = |offset| OffsetLookup { offset: Some(offset), timestamp_ms: None, leader_epoch: Some(epoch) };
-    // Before the high watermark is read: it may reach the epoch meanwhile.
-    let is_behind = is_behind(shared, epoch_start);
-    match at {
-        OffsetSpec::Earliest => shared
-            .known_log_start()
-            .map(found)
-            .ok_or_else(|| remote::unavailable(shared, ErrorCode::OffsetNotAvailable)),
-        OffsetSpec::EarliestLocal => Ok(found(shared.local_log_start().max(shared.log_start()))),
-        OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload if !shared.tier().is_enabled() => {
-            Ok(OffsetLookup::default())
-        }
-        OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => {
-            let led = shared
-                .led_tier()
-                .ok_or_else(|| remote::unavailable(shared, ErrorCode::OffsetNotAvailable))?;
-            Ok(match led.manifest.end() {
-                _ if led.manifest.is_empty() => OffsetLookup::default(),
-                end if at == OffsetSpec::EarliestPendingUpload => found(end),
-                end => {
-                    let last = Offset::new(end.get() - 1);
-                    OffsetLookup { leader_epoch: led.manifest.epoch_of(last), ..found(last) }
+) -> BoxFuture<'a, Result<OffsetLookup, Refusal>> {
+    Box::pin(async move {
+        let shared = handle.shared();
+        let explain = |code| explain(state, handle.partition(), code);
+        let (epoch, epoch_start, reader) = shared.check_leader(expected_epoch).map_err(explain)?;
+        let found =
+            |offset| OffsetLookup { offset: Some(offset), timestamp_ms: None, leader_epoch: Some(epoch) };
+        // Before the high watermark is read: it may reach the epoch meanwhile.
+        let is_behind = is_behind(shared, epoch_start);
+        match at {
+            OffsetSpec::Earliest => shared
+                .known_log_start()
+                .map(found)
+                .ok_or_else(|| remote::unavailable(shared, ErrorCode::OffsetNotAvailable)),
+            OffsetSpec::EarliestLocal => Ok(found(shared.local_log_start().max(shared.log_start()))),
+            OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload if !shared.tier().is_enabled() => {
+                Ok(OffsetLookup::default())
+            }
+            OffsetSpec::LatestTiered | OffsetSpec::EarliestPendingUpload => {
+                let led = shared
+                    .led_tier()
+                    .ok_or_else(|| remote::unavailable(shared, ErrorCode::OffsetNotAvailable))?;
+                Ok(match led.manifest.end() {
+                    _ if led.manifest.is_empty() => OffsetLookup::default(),
+                    end if at == OffsetSpec::EarliestPendingUpload => found(end),
+                    end => {
+                        let last = Offset::new(end.get() - 1);
+                        OffsetLookup { leader_epoch: led.manifest.epoch_of(last), ..found(last) }
+                    }
+                })
+            }
+            OffsetSpec::Latest | OffsetSpec::MaxTimestamp if is_behind => {
+                Err(explain(ErrorCode::OffsetNotAvailable))
+            }
+            OffsetSpec::Latest => Ok(found(shared.readable_end(isolation))),
+            OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp => {
+                let committed = shared.readable_end(isolation);
+                let searched = reader.clone();
+                let search = move || match at {
+                    OffsetSpec::Timestamp(timestamp) => reader.offset_for_timestamp(timestamp, committed),
+                    _ => reader.offset_of_latest_timestamp(committed),
+                };
+                let local = match vltava_threads::offload(search).await {
+                    Ok(hit) => hit.map_err(|error| unreadable(handle, &searched, &error))?,
+                    Err(error) => std::panic::resume_unwind(error.into_panic()),
+                };
+                let timestamp_ms =
+                    if let OffsetSpec::Timestamp(timestamp_ms) = at { Some(timestamp_ms) } else { None };
+                let older =
+                    Box::pin(remote::find(state, shared, timestamp_ms, local.map(|hit| hit.timestamp_ms)))
+                        .await?;
+                match older.or(local) {
+                    // Retention of the whole log may be ahead of that of the local one.
+                    Some(hit) if shared.tier().is_enabled() && hit.offset < shared.log_start() => {
+                        Ok(found(shared.log_start()))
+                    }
+                    Some(hit) => Ok(OffsetLookup {
+                        offset: Some(hit.offset),
+                        timestamp_ms: Some(hit.timestamp_ms),
+                        leader_epoch: hit.leader_epoch,
+                    }),
+                    // An acknowledged record above the high watermark may match.
+                    None if is_behind => Err(explain(ErrorCode::OffsetNotAvailable)),
+                    None => Ok(OffsetLookup::default()),
                 }
-            })
-        }
-        OffsetSpec::Latest | OffsetSpec::MaxTimestamp if is_behind => {
-            Err(explain(ErrorCode::OffsetNotAvailable))
-        }
-        OffsetSpec::Latest => Ok(found(shared.readable_end(isolation))),
-        OffsetSpec::Timestamp(_) | OffsetSpec::MaxTimestamp => {
-            let committed = shared.readable_end(isolation);
-            let searched = reader.clone();
-            let search = move || match at {
-                OffsetSpec::Timestamp(timestamp) => reader.offset_for_timestamp(timestamp, committed),
-                _ => reader.offset_of_latest_timestamp(committed),
-            };
-            let local = match vltava_threads::offload(search).await {
-                Ok(hit) => hit.map_err(|error| unreadable(handle, &searched, &error))?,
-                Err(error) => std::panic::resume_unwind(error.into_panic()),
-            };
-            let timestamp_ms =
-                if let OffsetSpec::Timestamp(timestamp_ms) = at { Some(timestamp_ms) } else { None };
-            let older =
-                Box::pin(remote::find(state, shared, timestamp_ms, local.map(|hit| hit.timestamp_ms)))
-                    .await?;
-            match older.or(local) {
-                // Retention of the whole log may be ahead of that of the local one.
-                Some(hit) if shared.tier().is_enabled() && hit.offset < shared.log_start() => {
-                    Ok(found(shared.log_start()))
-                }
-                Some(hit) => Ok(OffsetLookup {
-                    offset: Some(hit.offset),
-                    timestamp_ms: Some(hit.timestamp_ms),
-                    leader_epoch: hit.leader_epoch,
-                }),
-                // An acknowledged record above the high watermark may match.
-                None if is_behind => Err(explain(ErrorCode::OffsetNotAvailable)),
-                None => Ok(OffsetLookup::default()),
             }
         }
-    }
+    })
 }
 
 /// The start or the end of this replica's log, including uncommitted records. Other lookups need the leader.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use vltava_commitlog::log::TimestampHit;
@@ -85,14 +86,16 @@ async fn reported<T>(
 }
 
 /// Batches from the one that holds `from`. Completes when it is first polled if they are in memory.
-pub async fn read(
-    state: &BrokerState,
-    shared: &PartitionShared,
+pub fn read<'a>(
+    state: &'a BrokerState,
+    shared: &'a PartitionShared,
     from: Offset,
     (end, bytes_max): (Offset, usize),
-) -> Result<RemoteBatches, Refusal> {
-    let (remote, LedTier { folder, manifest, .. }) = open(state, shared, ErrorCode::KafkaStorageError)?;
-    reported(shared, from, remote.reader.read((&folder, &manifest), from..end, bytes_max)).await
+) -> BoxFuture<'a, Result<RemoteBatches, Refusal>> {
+    Box::pin(async move {
+        let (remote, LedTier { folder, manifest, .. }) = open(state, shared, ErrorCode::KafkaStorageError)?;
+        reported(shared, from, remote.reader.read((&folder, &manifest), from..end, bytes_max)).await
+    })
 }
 
 /// Among the records that only the store has, the first with a timestamp of at least `timestamp_ms`; or else the first with

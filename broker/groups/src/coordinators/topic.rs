@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use vltava_broker_core::options::BrokerOptions;
 use vltava_broker_core::requests::admin;
 use vltava_broker_core::state::BrokerState;
@@ -120,17 +121,23 @@ impl InternalTopic {
     }
 
     /// Has the controller create the topic, or add the replicas that it lacks.
-    pub async fn request(&self, state: &BrokerState, spec: TopicSpec) -> Result<(), Refusal> {
-        let TopicSpec { partitions, replicas, configs } = spec;
-        let request = CreateInternalTopicRequest {
-            broker_id: state.node_id.get(),
-            broker_epoch: state.broker_epoch().get(),
-            name: self.name.to_owned(),
-            partition_count: partitions,
-            replication_factor: replicas,
-            configs: configs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
-        };
-        admin::create_internal_topic(state, request).await
+    pub fn request<'a>(
+        &'a self,
+        state: &'a BrokerState,
+        spec: TopicSpec,
+    ) -> BoxFuture<'a, Result<(), Refusal>> {
+        Box::pin(async move {
+            let TopicSpec { partitions, replicas, configs } = spec;
+            let request = CreateInternalTopicRequest {
+                broker_id: state.node_id.get(),
+                broker_epoch: state.broker_epoch().get(),
+                name: self.name.to_owned(),
+                partition_count: partitions,
+                replication_factor: replicas,
+                configs: configs.into_iter().map(|(name, value)| (name.to_owned(), value)).collect(),
+            };
+            admin::create_internal_topic(state, request).await
+        })
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use vltava_broker_core::peers::Route;
@@ -234,27 +235,29 @@ pub async fn end(
 }
 
 /// Ends a transaction in partitions that are led here: one result for each, in order.
-pub async fn end_local(
+pub fn end_local(
     coordinators: &Arc<TransactionCoordinators>,
     end: MarkerSpec,
     partitions: Vec<MarkerTarget>,
-) -> Vec<Result<(), ErrorCode>> {
-    let mut results = vec![Err(ErrorCode::RequestTimedOut); partitions.len()];
-    let mut ending = JoinSet::new();
-    for (index, target) in partitions.into_iter().enumerate() {
-        let coordinators = coordinators.clone();
-        ending.spawn(async move {
+) -> BoxFuture<'_, Vec<Result<(), ErrorCode>>> {
+    Box::pin(async move {
+        let mut results = vec![Err(ErrorCode::RequestTimedOut); partitions.len()];
+        let mut ending = JoinSet::new();
+        for (index, target) in partitions.into_iter().enumerate() {
+            let coordinators = coordinators.clone();
+            ending.spawn(async move {
             let ended = self::end(&coordinators, target, end, REPLICATION_TIMEOUT).await;
             if let Err(refusal) = &ended {
                 tracing::debug!(partition = %target.partition, %refusal, "a transaction can't be ended in a partition now");
             }
             (index, ended.map_err(|refusal| refusal.code))
         });
-    }
-    for (index, result) in ending.join_all().await {
-        results[index] = result;
-    }
-    results
+        }
+        for (index, result) in ending.join_all().await {
+            results[index] = result;
+        }
+        results
+    })
 }
 
 /// Ends a transaction in partitions that another broker leads.

@@ -1,5 +1,6 @@
 //! Loads and stores the state of a schedule, at the broker that keeps it.
 
+use futures_util::future::BoxFuture;
 use vltava_broker_core::peers::Route;
 use vltava_broker_groups::coordinators::job::Job;
 use vltava_metadata::LogTruncation;
@@ -25,38 +26,40 @@ fn remote_keeper(schedules: &Schedules, partition: TopicPartition) -> Result<Opt
 
 /// With `leader`, the caller is the only writer of the state from now on, under the returned generation. Without, the
 /// state may be an older one.
-pub async fn load(
+pub fn load(
     schedules: &Schedules,
     partition: TopicPartition,
     leader: Option<LeaderEpoch>,
-) -> Result<(u64, ScheduleState), Refusal> {
-    let state = &schedules.state;
-    if leader.is_some() {
-        TOPIC.ensure(state).await?;
-    }
-    let stored = match remote_keeper(schedules, partition)? {
-        None => load_here(schedules, partition, leader).await?,
-        Some(node) => {
-            let request = LoadScheduleStateRequest {
-                topic_id: partition.topic.to_wire(),
-                partition: partition.partition.get(),
-                leader_epoch: leader.map(LeaderEpoch::get),
-            };
-            let call = async |route: Route| route.schedule_peer().load_schedule_state(request).await;
-            state.peers.request(node, state.options.groups.commit_timeout, call).await?
+) -> BoxFuture<'_, Result<(u64, ScheduleState), Refusal>> {
+    Box::pin(async move {
+        let state = &schedules.state;
+        if leader.is_some() {
+            TOPIC.ensure(state).await?;
         }
-    };
-    let loaded = records::from_proto(&stored.progress.unwrap_or_default());
-    let mut loaded =
-        loaded.map_err(|error| Refusal::new(ErrorCode::UnknownServerError, error.to_string()))?;
-    // After a resync, the stored state is about the former log until the mirror replaces it.
-    if let Some(mirrored) = state.image().mirrors().topic(partition.topic)
-        && let Some(end) =
-            LogTruncation::limit(mirrored.truncations.of(partition.partition), loaded.leader_epoch)
-    {
-        loaded.truncate(end);
-    }
-    Ok((stored.generation, loaded))
+        let stored = match remote_keeper(schedules, partition)? {
+            None => load_here(schedules, partition, leader).await?,
+            Some(node) => {
+                let request = LoadScheduleStateRequest {
+                    topic_id: partition.topic.to_wire(),
+                    partition: partition.partition.get(),
+                    leader_epoch: leader.map(LeaderEpoch::get),
+                };
+                let call = async |route: Route| route.schedule_peer().load_schedule_state(request).await;
+                state.peers.request(node, state.options.groups.commit_timeout, call).await?
+            }
+        };
+        let loaded = records::from_proto(&stored.progress.unwrap_or_default());
+        let mut loaded =
+            loaded.map_err(|error| Refusal::new(ErrorCode::UnknownServerError, error.to_string()))?;
+        // After a resync, the stored state is about the former log until the mirror replaces it.
+        if let Some(mirrored) = state.image().mirrors().topic(partition.topic)
+            && let Some(end) =
+                LogTruncation::limit(mirrored.truncations.of(partition.partition), loaded.leader_epoch)
+        {
+            loaded.truncate(end);
+        }
+        Ok((stored.generation, loaded))
+    })
 }
 
 /// Returns when every in-sync replica has the state.
