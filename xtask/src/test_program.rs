@@ -18,13 +18,10 @@ pub struct TestProgram {
 }
 
 impl TestProgram {
-    /// Builds the programs that `options` select. They get the workspace's unified features; otherwise nearly all
-    /// dependencies would be compiled again.
+    /// Builds the programs that `options` select.
     pub fn build(root: &Path, options: &[&str]) -> Result<Vec<Self>, String> {
         let mut cargo = cargo::command(root);
-        cargo
-            .args(["test", "--no-run", "--workspace", "--message-format=json-render-diagnostics"])
-            .args(options);
+        cargo.args(["test", "--no-run", "--message-format=json-render-diagnostics"]).args(options);
         let messages = output::stdout(&mut cargo)?;
         Ok(messages.lines().filter_map(|line| Self::of_artifact(&serde_json::from_str(line).ok()?)).collect())
     }

@@ -7,6 +7,7 @@
 mod bugs;
 mod plan;
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -86,14 +87,15 @@ impl Builds {
         let target = tools::target(root);
         let recipes = chosen.iter().flat_map(|bug| harnesses(*bug)).map(|harness| harness.recipe());
         let (units, others): (Vec<Recipe>, Vec<Recipe>) = recipes.partition(Recipe::is_unit);
-        let mut targets: Vec<_> = others.iter().map(|recipe| format!("--test={}", recipe.target)).collect();
-        targets.extend((!units.is_empty()).then(|| "--lib".to_owned()));
-        targets.sort_unstable();
-        targets.dedup();
-        let profile = tools::profile();
-        let mut options = vec!["--features=vltava-model/seeded-bugs", "--profile", &profile];
-        options.extend(targets.iter().map(String::as_str));
-        let programs = TestProgram::build(root, &options)?;
+        let profile = format!("--profile={}", tools::profile());
+        let mut programs = Vec::new();
+        // Cargo builds each named target in each named package, so one command would build many more programs.
+        for recipes in [units, others].iter().filter(|recipes| !recipes.is_empty()) {
+            let selection: BTreeSet<String> = recipes.iter().flat_map(Recipe::cargo_options).collect();
+            let mut options = vec!["--features=vltava-model/seeded-bugs", &profile];
+            options.extend(selection.iter().map(String::as_str));
+            programs.extend(TestProgram::build(root, &options)?);
+        }
         let runs = target.join("mutants");
         fs::create_dir_all(&runs).map_err(|error| format!("{}: {error}", runs.display()))?;
         Ok(Self { runs, programs })

@@ -82,6 +82,14 @@ impl Recipe {
     pub(super) fn is_unit(&self) -> bool {
         self.target.starts_with("vltava_")
     }
+
+    /// The options that select its package and its target.
+    pub(super) fn cargo_options(&self) -> [String; 2] {
+        match self.is_unit() {
+            true => [format!("--package={}", self.target.replace('_', "-")), "--lib".to_owned()],
+            false => [format!("--package=vltava-{}", self.folder), format!("--test={}", self.target)],
+        }
+    }
 }
 
 impl Harness {

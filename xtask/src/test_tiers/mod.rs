@@ -95,14 +95,12 @@ pub fn features(root: &Path) -> Result<Vec<Feature>, String> {
 }
 
 fn build_suites(root: &Path) -> Result<Vec<Suite>, String> {
-    let mut programs = TestProgram::build(root, &["--tests"])?;
+    let build = |options: &[&str]| TestProgram::build(root, &[&["--workspace"], options].concat());
+    let mut programs = build(&["--tests"])?;
     // Separate builds, because Cargo ignores `--test` next to `--tests`, and the feature would recompile the server.
-    programs.extend(TestProgram::build(root, &["--test=scenarios"])?);
-    programs.extend(TestProgram::build(root, &["--features", tools::CHAOS_FEATURES, "--bin=vltava-chaos"])?);
-    programs.extend(TestProgram::build(
-        root,
-        &["--features=vltava-interleavings/explore", "--test=interleavings"],
-    )?);
+    programs.extend(build(&["--test=scenarios"])?);
+    programs.extend(build(&["--features", tools::CHAOS_FEATURES, "--bin=vltava-chaos"])?);
+    programs.extend(build(&["--features=vltava-interleavings/explore", "--test=interleavings"])?);
     programs.sort_by(|one, other| one.working_dir.cmp(&other.working_dir));
     let mut suites = Vec::new();
     for program in programs {
