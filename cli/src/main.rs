@@ -8,6 +8,9 @@ mod server;
 use std::process::ExitCode;
 
 use vltava_commands::Program;
+// The tests depend on it only for its Cargo features, which Cargo would report as unused.
+#[cfg(test)]
+use vltava_features as _;
 
 /// The release, and the commit if it is known.
 const VERSION: &str = env!("VLTAVA_VERSION");

@@ -23,6 +23,10 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
+// The tests depend on it only for its Cargo features, which Cargo would report as unused.
+#[cfg(test)]
+use vltava_features as _;
+
 const HELP: &str = "\
 cargo xtask <chore>
 
