@@ -2,7 +2,7 @@
 //! sender and its target.
 //!
 //! A peer that refuses, or can't be reached, is `Unreachable`: openraft then waits before it tries again.
-//! Nothing here retries by itself, and nothing connects to this controller itself.
+//! Only a chunk of a snapshot is repeated before that. Nothing connects to this controller itself.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;

@@ -57,7 +57,11 @@ impl SnapshotSender {
                 continue;
             }
             self.unacknowledged = Some(position);
-            let response = call(chunk).await?;
+            let response = match call(chunk.clone()).await {
+                Ok(response) => response,
+                // This reconnects at once. openraft's backoff grows with each failed transfer, even one that made progress.
+                Err(_) => call(chunk).await?,
+            };
             self.unacknowledged = None;
             let theirs: RaftVote = match response {
                 ChunkResponse::Received(theirs) => theirs.into(),
@@ -140,7 +144,7 @@ mod tests {
             Self { sender: Default::default(), follower_vote, partial: Default::default(), installed: None }
         }
 
-        /// The response to the chunk after the first `responses` is lost.
+        /// All responses after the first `responses` are lost.
         async fn send(&mut self, snapshot: &RaftSnapshot, mut responses: u32) -> Result<RaftVote, Failure> {
             let call = |chunk| {
                 let response = match self.partial.add(chunk) {
@@ -170,6 +174,20 @@ mod tests {
         assert_eq!(link.send(&sent, 1).await, Err(Failure::Link));
         assert_eq!(link.send(&sent, 2).await, Ok(leader(2, 1)));
         assert!(link.has_installed(&sent));
+    }
+
+    #[tokio::test]
+    async fn one_failure_of_each_chunk_does_not_fail_the_transfer() {
+        let mut offsets = Vec::new();
+        let call = |chunk: SnapshotChunk| {
+            let is_repeat = offsets.last() == Some(&chunk.offset);
+            offsets.push(chunk.offset);
+            std::future::ready(
+                is_repeat.then(|| ChunkResponse::Received(chunk.vote.into())).ok_or(Failure::Link),
+            )
+        };
+        let sent = SnapshotSender::default().send(leader(2, 1), snapshot(7, 3 * CHUNK_BYTES), call).await;
+        assert_eq!((sent, offsets.len()), (Ok(leader(2, 1)), 6));
     }
 
     #[tokio::test]
