@@ -7,4 +7,5 @@ mod brokers;
 mod harness;
 mod levels;
 mod quorum;
+mod raft_calls;
 mod succession;

@@ -76,7 +76,8 @@ pub struct Proxy {
     pub cut: watch::Sender<bool>,
     /// The latency of data sent to the controller.
     pub delay: watch::Sender<Duration>,
-    /// A new connection breaks after it has carried this many bytes to the controller.
+    /// A new connection breaks after it has carried this many bytes to the controller. Others are then refused for a
+    /// moment, so that an immediate retry fails too.
     pub byte_limit: watch::Sender<u64>,
     task: JoinHandle<()>,
 }
@@ -95,21 +96,27 @@ impl Proxy {
         let (delay, delayed) = watch::channel(Duration::ZERO);
         let (byte_limit, limited) = watch::channel(u64::MAX);
         let task = tokio::spawn(async move {
+            let refuses_until = Arc::new(Mutex::new(Instant::now()));
             loop {
                 let (mut from, _) = listener.accept().await.unwrap();
+                let refuses_until = refuses_until.clone();
                 let mut is_cut = is_cut.clone();
                 let delayed = delayed.clone();
                 let limit = *limited.borrow();
                 tokio::spawn(async move {
-                    if *is_cut.borrow() {
+                    if *is_cut.borrow() || Instant::now() < *refuses_until.lock().unwrap() {
                         return;
                     }
                     let Ok(mut to) = tokio::net::TcpStream::connect(to).await else { return };
                     let ((from_read, mut from_write), (mut to_read, to_write)) = (from.split(), to.split());
+                    let mut from_read = from_read.take(limit);
                     tokio::select! {
-                        _ = copy_delayed(from_read.take(limit), to_write, delayed) => {}
+                        _ = copy_delayed(&mut from_read, to_write, delayed) => {}
                         _ = tokio::io::copy(&mut to_read, &mut from_write) => {}
                         _ = is_cut.wait_for(|cut| *cut) => {}
+                    }
+                    if from_read.limit() == 0 {
+                        *refuses_until.lock().unwrap() = Instant::now() + Duration::from_millis(300);
                     }
                 });
             }
@@ -120,7 +127,7 @@ impl Proxy {
 
 /// Copies bytes with a latency; chunks are pipelined, so throughput is not limited.
 async fn copy_delayed(
-    mut from: Take<ReadHalf<'_>>,
+    from: &mut Take<ReadHalf<'_>>,
     mut to: WriteHalf<'_>,
     delay: watch::Receiver<Duration>,
 ) -> std::io::Result<()> {
