@@ -75,7 +75,7 @@ def install() -> None:
     issue_for_host("first", SECURITY, 4)
     interrupt_and_repeat(f"up --binary {BINARY}", lambda: is_activating(1))
     equal("the brokers", [broker["id"] for broker in query("brokers list")["brokers"]], [4])
-    vltava("topics create greetings")
+    vltava("topics create greetings --replication-factor 1")
     vltava("produce greetings", "hello\n")
 
 
