@@ -195,11 +195,11 @@ async fn step_towards(admin: &Admin, node: u32, goal: Goal) -> Result<bool, Clie
             admin.remove_voter(RemoveVoterRequest { node_id: node, directory_id }).await?;
             Ok(false)
         }
-        // The change must be complete, which only the rejection of another one shows.
+        // The change must be complete, which only the response to another one shows.
         Some(_) => match admin.add_voter(node, &programs::controller_address(node)).await {
             Err(error) if error.code() == ErrorCode::DuplicateVoter => Ok(true),
             // After an automatic swap, the redundant request succeeds.
-            added => added.map(|_| lost.is_some()),
+            added => added.map(|_| true),
         },
         None => admin.add_voter(node, &programs::controller_address(node)).await.map(|_| false),
     }
