@@ -38,7 +38,8 @@ fn purge() {
     mimalloc::collect(true);
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 
