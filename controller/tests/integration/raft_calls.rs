@@ -13,7 +13,7 @@ use crate::harness::{Cluster, channel, settings};
 
 const TERM: u64 = 5;
 
-struct Follower {
+struct LoneController {
     cluster: Cluster,
     raft: RaftClient<Channel>,
 }
@@ -26,7 +26,7 @@ fn header(body: &[u8]) -> Value {
     serde_json::from_slice(&body[4..]).unwrap()
 }
 
-impl Follower {
+impl LoneController {
     /// One of three configured voters, which waits for the other two.
     async fn start() -> Self {
         let mut cluster = Cluster::prepare(3, settings());
@@ -64,7 +64,7 @@ impl Follower {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_leader_of_a_term_does_not_disturb_the_snapshot_of_the_first() {
-    let mut follower = Follower::start().await;
+    let mut follower = LoneController::start().await;
     follower.append(2, json!([]), &[]).await;
     let follows_the_first = json!({ "Received": vote_for(2) });
     assert_eq!(follower.chunk(2, 0).await, follows_the_first);
@@ -74,7 +74,7 @@ async fn a_second_leader_of_a_term_does_not_disturb_the_snapshot_of_the_first() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partial_snapshot_outlasts_heartbeats_and_is_dropped_when_entries_arrive() {
-    let mut follower = Follower::start().await;
+    let mut follower = LoneController::start().await;
     follower.chunk(2, 0).await;
     follower.append(2, json!([]), &[]).await;
     assert_eq!(follower.chunk(2, 1).await, json!({ "Received": vote_for(2) }));
@@ -87,7 +87,7 @@ async fn a_partial_snapshot_outlasts_heartbeats_and_is_dropped_when_entries_arri
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_candidate_must_name_its_incarnation_id() {
-    let mut follower = Follower::start().await;
+    let mut follower = LoneController::start().await;
     let vote = VoteRecord { committed: false, ..vote_for(2) };
     let request = follower.request(2, &json!({ "vote": vote }), &[]);
     let error = follower.raft.vote(request.clone()).await.unwrap_err();
