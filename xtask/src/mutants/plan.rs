@@ -59,6 +59,10 @@ pub(super) enum Harness {
     MarkerFencing,
     /// A lone leader's responses while it hands over to a longer log.
     Handover,
+    /// The controller's response to a broker whose disk was reverted.
+    RevertedRegistration,
+    /// A subscription's commits and releases while it loses a partition.
+    Revocation,
 }
 
 /// How a harness is run.
@@ -266,6 +270,16 @@ impl Harness {
                 ("handover", "partition", "vltava_partition"),
                 &["tests::handover::a_leader_keeps_its_log_unchanged_until_the_proposal_is_decided"],
             ),
+            Self::RevertedRegistration => unit_tests(
+                ("registration of a reverted disk", "controller", "vltava_controller"),
+                &["decide::tests::machines::a_reverted_directory_is_not_eligible_and_a_current_one_is"],
+            ),
+            Self::Revocation => unit_tests(
+                ("revocation from a subscriber", "gateway", "vltava_broker_gateway"),
+                &[
+                    "pubsub::subscribe::ledger::tests::a_revoked_partition_is_kept_until_its_last_acknowledgement",
+                ],
+            ),
             Self::ScheduleStates => unit_tests(
                 ("states of schedules", "queues", "vltava_broker_queues"),
                 &["schedules::state_host::tests::only_the_last_load_stores_and_only_forwards"],
@@ -401,12 +415,13 @@ pub(super) fn harnesses(bug: SeededBug) -> &'static [Harness] {
         SeededBug::AcceptsStaleMarkers => &[Harness::MarkerFencing],
         SeededBug::ReportsGapAfterRefusal
         | SeededBug::ReportsStaleWatermark
-        | SeededBug::ReleasesUnfinishedPartition
         | SeededBug::IgnoresLostFirstSegment => &[Harness::ShortClusterRuns],
-        SeededBug::ReadyWithoutReplicas
-        | SeededBug::BarsReturnedVolume
-        | SeededBug::TruncatesLongerLogs
-        | SeededBug::TrustsRevertedDisk => &[Harness::ClusterWithHealing],
+        SeededBug::ReleasesUnfinishedPartition => &[Harness::Revocation],
+        SeededBug::ReadyWithoutReplicas | SeededBug::BarsReturnedVolume | SeededBug::TruncatesLongerLogs => {
+            &[Harness::ClusterWithHealing]
+        }
+        // A whole cluster loses nothing with this bug alone, because the longer logs take over.
+        SeededBug::TrustsRevertedDisk => &[Harness::RevertedRegistration],
         SeededBug::RestartsAgeOnCopy
         | SeededBug::CountsEvacuatedClocks
         | SeededBug::KeepsObsoleteSnapshots

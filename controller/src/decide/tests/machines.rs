@@ -95,6 +95,7 @@ fn a_directory_that_returns_after_another_has_led_counts_as_empty() {
 
 #[test]
 fn a_reverted_directory_is_not_eligible_and_a_current_one_is() {
+    vltava_model::seeded::plant(std::env::var(vltava_model::seeded::VARIABLE).ok().as_deref()).unwrap();
     for (behind, leader, elr) in [(0, Some(1), vec![2]), (1, None, vec![2])] {
         let (mut cluster, topic) = led_by_1_alone(Level::HIGHEST);
         restart_behind(&mut cluster, 2, behind);

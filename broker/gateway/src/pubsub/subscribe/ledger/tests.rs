@@ -114,6 +114,7 @@ fn a_start_position_is_committed_before_its_first_delivery() {
 
 #[test]
 fn a_revoked_partition_is_kept_until_its_last_acknowledgement() {
+    vltava_model::seeded::plant(std::env::var(vltava_model::seeded::VARIABLE).ok().as_deref()).unwrap();
     let mut now = Instant::now();
     let mut ledger = ledger(3, now);
     ledger.revoke(A);
