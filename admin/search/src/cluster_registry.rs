@@ -22,7 +22,10 @@ impl Transport for ClusterRegistry {
         let admin = Admin::with_timeout(self.0.clone(), request.timeout);
         let response = admin.call_schema_registry(call).await.map_err(registry_error)?;
         let status = u16::try_from(response.status).unwrap_or(u16::MAX);
-        RegistryError::check(Response { status, body: response.body }, "the cluster's schema registry")
+        RegistryError::check(
+            Response { status, retry_after: None, body: response.body },
+            "the cluster's schema registry",
+        )
     }
 }
 

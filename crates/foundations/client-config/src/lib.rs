@@ -70,6 +70,8 @@ pub struct OAuthClient {
     pub id: String,
     pub secret: String,
     pub scope: Option<String>,
+    /// The API for which the token is requested, which Auth0 needs.
+    pub audience: Option<String>,
     /// Whether the id and secret are URL-encoded. As in Java, that is optional, because providers disagree.
     pub is_header_encoded: bool,
     pub web: WebOptions,

@@ -5,9 +5,10 @@
 use std::error::Error;
 use std::io;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION};
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, LOCATION, RETRY_AFTER};
 use reqwest::{Method, Proxy, Response, StatusCode, redirect};
 use rustls::{ClientConfig, RootCertStore};
 use vltava_transport::{
@@ -41,6 +42,8 @@ pub struct WebRequest<'a> {
 #[derive(Clone, Debug)]
 pub struct WebResponse {
     pub status: u16,
+    /// The header `Retry-After`, if it has a number of seconds.
+    pub retry_after: Option<Duration>,
     pub body: Bytes,
 }
 
@@ -97,7 +100,12 @@ impl WebClient {
         bytes_max: usize,
     ) -> Result<WebResponse, WebError> {
         let response = self.follow(address, &request).await?;
-        Ok(WebResponse { status: response.status().as_u16(), body: read_body(response, bytes_max).await? })
+        let seconds = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+        Ok(WebResponse {
+            status: response.status().as_u16(),
+            retry_after: seconds.map(Duration::from_secs),
+            body: read_body(response, bytes_max).await?,
+        })
     }
 
     async fn follow(&self, first: &WebAddress, request: &WebRequest<'_>) -> Result<Response, WebError> {

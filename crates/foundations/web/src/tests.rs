@@ -126,6 +126,48 @@ async fn a_configured_proxy_is_asked_for_a_tunnel() {
     assert!(request.starts_with("CONNECT id.invalid:443") && request.contains("Basic YTpi"), "{request}");
 }
 
+fn token_client(provider: &MockServer) -> std::sync::Arc<TokenClient> {
+    TokenClient::new(OAuthClient {
+        url: provider.url.clone(),
+        id: "a".into(),
+        secret: "b".into(),
+        scope: Some("x y".into()),
+        audience: Some("https://api".into()),
+        is_header_encoded: false,
+        web: WebOptions::default(),
+    })
+}
+
+#[tokio::test]
+async fn the_refusals_of_okta_and_entra_are_final_and_name_their_cause() {
+    let okta = "400 Bad Request\r\n\r\n{\"errorCode\":\"invalid_client\"}";
+    let entra = "401 Unauthorized\r\n\r\n{\"error\":\"invalid_client\",\"error_codes\":[7000222]}";
+    for (response, cause) in [(okta, "invalid_client;"), (entra, "invalid_client (AADSTS7000222);")] {
+        let mut provider = MockServer::start("http", &[response]).await;
+        let error = token_client(&provider).token().await.err().unwrap();
+        assert!(!error.is_retriable && error.to_string().contains(cause), "{error}");
+        let request = provider.request().await;
+        assert!(request.ends_with("&scope=x%20y&audience=https%3A%2F%2Fapi"), "{request}");
+    }
+}
+
+#[tokio::test]
+async fn a_throttling_provider_is_asked_less_often() {
+    let throttled = "429 Too Many Requests\r\n\r\n";
+    let for_a_minute = "429 Too Many Requests\r\nretry-after: 60\r\n\r\n";
+    let mut provider = MockServer::start("http", &[for_a_minute, throttled, throttled, throttled]).await;
+    let client = token_client(&provider);
+    // The seconds that pass, and whether the provider is asked then.
+    for (seconds, is_asked) in
+        [(0, true), (40, false), (20, true), (1, false), (3, true), (4, false), (4, true)]
+    {
+        client.age_by(Duration::from_secs(seconds));
+        let error = client.token().await.err().unwrap();
+        assert!(error.is_retriable && error.to_string().contains("throttling"), "{error}");
+        assert_eq!(provider.requests.try_recv().is_ok(), is_asked, "after {seconds} s");
+    }
+}
+
 #[tokio::test]
 async fn a_token_outlasts_an_outage_until_it_expires() {
     let issued = |token: &str| format!("200 OK\r\n\r\n{{\"access_token\":\"{token}\",\"expires_in\":1000}}");
@@ -136,14 +178,7 @@ async fn a_token_outlasts_an_outage_until_it_expires() {
         &[down, refused, &issued("one"), &issued("two"), down, &issued("three"), &issued("four")],
     )
     .await;
-    let client = TokenClient::new(OAuthClient {
-        url: provider.url.clone(),
-        id: "a".into(),
-        secret: "b".into(),
-        scope: Some("x y".into()),
-        is_header_encoded: false,
-        web: WebOptions::default(),
-    });
+    let client = token_client(&provider);
     let after = async |seconds| {
         client.age_by(Duration::from_secs(seconds));
         client.token().await.map(|token| token.text.clone()).map_err(|error| error.is_retriable)

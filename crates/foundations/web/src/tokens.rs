@@ -21,6 +21,12 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// The provider gets at most one request in this time, however many calls need a token.
 const REQUEST_INTERVAL_MIN: Duration = Duration::from_secs(1);
+/// The interval doubles with each throttled request up to this time, unless the provider names its own.
+const THROTTLED_INTERVAL_MAX: Duration = Duration::from_secs(30);
+/// A longer `Retry-After` is taken for a mistake.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(600);
+/// The part of its lifetime after which a token is replaced.
+const RENEWAL_PART: f64 = 0.5;
 /// For a token whose expiry the provider does not reveal.
 const LIFETIME_DEFAULT: Duration = Duration::from_secs(60);
 /// If a broker refuses a token that is this new, it would refuse the next one too.
@@ -36,6 +42,8 @@ pub struct TokenRequestError {
     reason: String,
     /// False only if the provider itself has refused the client or its request.
     pub is_retriable: bool,
+    is_throttled: bool,
+    retry_after: Option<Duration>,
 }
 
 pub struct TokenClient {
@@ -56,6 +64,8 @@ struct TokenCache {
     token: Option<Arc<IssuedToken>>,
     last_attempt: Option<SystemTime>,
     error: Option<TokenRequestError>,
+    /// How many requests in a row the provider has throttled.
+    throttled_count: u32,
 }
 
 pub struct IssuedToken {
@@ -81,7 +91,16 @@ impl TokenCache {
 
     fn is_due(&self, now: SystemTime) -> bool {
         let since_attempt = self.last_attempt.and_then(|at| now.duration_since(at).ok());
-        self.younger_than(0.5, now).is_none() && since_attempt.is_none_or(|time| time >= REQUEST_INTERVAL_MIN)
+        self.younger_than(RENEWAL_PART, now).is_none()
+            && since_attempt.is_none_or(|time| time >= self.interval())
+    }
+
+    /// The time between the last request and the next one.
+    fn interval(&self) -> Duration {
+        let doubled = REQUEST_INTERVAL_MIN * 2_u32.saturating_pow(self.throttled_count);
+        let requested = self.error.as_ref().and_then(|error| error.retry_after);
+        requested
+            .map_or(doubled.min(THROTTLED_INTERVAL_MAX), |it| it.clamp(REQUEST_INTERVAL_MIN, RETRY_AFTER_MAX))
     }
 }
 
@@ -107,6 +126,15 @@ impl TokenClient {
 
     /// Waits for the provider only if there is no valid token.
     pub async fn token(self: &Arc<Self>) -> Result<Arc<IssuedToken>, TokenRequestError> {
+        self.token_younger_than(0.95).await
+    }
+
+    /// Waits for the provider if the token is due for renewal.
+    pub async fn fresh_token(self: &Arc<Self>) -> Result<Arc<IssuedToken>, TokenRequestError> {
+        self.token_younger_than(RENEWAL_PART).await
+    }
+
+    async fn token_younger_than(self: &Arc<Self>, part: f64) -> Result<Arc<IssuedToken>, TokenRequestError> {
         let is_due = self.cache.locked().is_due(SystemTime::now());
         if is_due && let Ok(permit) = self.request_permit.clone().try_acquire_owned() {
             let client = self.clone();
@@ -116,7 +144,7 @@ impl TokenClient {
                 drop(permit);
             });
         }
-        if let Some(token) = self.cache.locked().younger_than(0.95, SystemTime::now()) {
+        if let Some(token) = self.cache.locked().younger_than(part, SystemTime::now()) {
             return Ok(token);
         }
         drop(self.request_permit.acquire().await);
@@ -145,11 +173,13 @@ impl TokenClient {
             tracing::warn!(%error, "the OAuth token cannot be renewed: retrying");
         }
         cache.last_attempt = Some(SystemTime::now());
+        let is_throttled = result.as_ref().is_err_and(|error| error.is_throttled);
+        cache.throttled_count = if is_throttled { cache.throttled_count.saturating_add(1) } else { 0 };
         cache.error = result.map(|token| cache.token = Some(Arc::new(token))).err();
     }
 
     async fn request(&self) -> Result<IssuedToken, TokenRequestError> {
-        let OAuthClient { url, id, secret, scope, is_header_encoded, web } = &self.settings;
+        let OAuthClient { url, id, secret, scope, audience, is_header_encoded, web } = &self.settings;
         let encode = |text| utf8_percent_encode(text, FORM_ESCAPES);
         let credentials = if *is_header_encoded {
             format!("{}:{}", encode(id), encode(secret))
@@ -157,11 +187,14 @@ impl TokenClient {
             format!("{id}:{secret}")
         };
         let authorization = format!("Basic {}", BASE64_STANDARD.encode(credentials));
-        let scope = scope.as_ref().map(|scope| format!("&scope={}", encode(scope))).unwrap_or_default();
+        let mut form = "grant_type=client_credentials".to_owned();
+        for (name, value) in [("scope", scope), ("audience", audience)] {
+            form.extend(value.iter().map(|value| format!("&{name}={}", encode(value))));
+        }
         let request = WebRequest {
             method: Method::POST,
             authorization: Some(&authorization),
-            body: Some(format!("grant_type=client_credentials{scope}").into()),
+            body: Some(form.into()),
             is_form: true,
             ..WebRequest::default()
         };
@@ -184,9 +217,24 @@ impl TokenClient {
         let status = response.status;
         // A proxy's error page is not JSON, and is reported by its status.
         let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
-        // The provider's description is left out, because it may quote the secret.
-        if let (400 | 401 | 403, Some(code)) = (status, body["error"].as_str()) {
-            let reason = format!("{}; check the client's id, secret and scope", one_line(&excerpt(code, 60)));
+        if status == 429 || (status == 503 && response.retry_after.is_some()) {
+            let reason = format!("it is throttling requests (status {status}); the next one is delayed");
+            return Err(TokenRequestError {
+                is_throttled: true,
+                retry_after: response.retry_after,
+                ..self.error(reason)
+            });
+        }
+        // Okta has `errorCode` for an unknown client. The description is left out, because it may quote the secret.
+        if let (400 | 401 | 403, Some(code)) = (status, body["error"].as_str().or(body["errorCode"].as_str()))
+        {
+            // Only Entra's number tells an expired secret from a wrong one.
+            let number = body["error_codes"][0].as_u64().map(|number| format!(" (AADSTS{number})"));
+            let reason = format!(
+                "{}{}; check the client's id, secret, scope and audience",
+                one_line(&excerpt(code, 60)),
+                number.unwrap_or_default()
+            );
             let is_retriable = matches!(code, "server_error" | "temporarily_unavailable");
             return Err(TokenRequestError { is_retriable, ..self.error(reason) });
         }
@@ -207,6 +255,8 @@ impl TokenClient {
             server: self.settings.url.server().to_owned(),
             reason: reason.to_string(),
             is_retriable: true,
+            is_throttled: false,
+            retry_after: None,
         }
     }
 }
@@ -222,7 +272,7 @@ impl TokenClient {
     /// Makes the cache look as it would after this time.
     pub(crate) fn age_by(&self, time: Duration) {
         let mut cache = self.cache.locked();
-        cache.last_attempt = None;
+        cache.last_attempt = cache.last_attempt.map(|at| at - time.max(REQUEST_INTERVAL_MIN));
         cache.token.iter_mut().for_each(|token| Arc::get_mut(token).unwrap().requested_at -= time);
     }
 }

@@ -66,6 +66,7 @@ impl Settings<'_> {
             id: required(ID, "sasl.oauthbearer.client.id", "clientId")?,
             secret: required(SECRET, "sasl.oauthbearer.client.secret", "clientSecret")?,
             scope: property("sasl.oauthbearer.scope").or(option("scope")),
+            audience: option("audience"),
             is_header_encoded: self
                 .get("sasl.oauthbearer.header.urlencode")
                 .is_some_and(|it| it.eq_ignore_ascii_case("true")),

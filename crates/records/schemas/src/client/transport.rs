@@ -46,7 +46,7 @@ struct ErrorBody {
 
 impl RegistryError {
     /// Sorts a response by its status. `registry` names the server in messages.
-    pub fn check(Response { status, body }: Response, registry: &str) -> Result<Bytes, Self> {
+    pub fn check(Response { status, body, .. }: Response, registry: &str) -> Result<Bytes, Self> {
         if (200..300).contains(&status) {
             return Ok(body);
         }
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     fn check(status: u16, body: &'static str) -> Result<Option<Bytes>, RegistryError> {
-        optional(RegistryError::check(Response { status, body: body.into() }, "r"))
+        optional(RegistryError::check(Response { status, retry_after: None, body: body.into() }, "r"))
     }
 
     #[test]
