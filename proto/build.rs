@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use heck::ToSnakeCase;
 use prost_build::{Comments, Config, Service, ServiceGenerator};
 
+const REAUTHENTICATION_FIELD: i32 = 1000;
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
         "record",
@@ -37,9 +39,16 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     for file in &files {
         println!("cargo:rerun-if-changed={file}");
     }
-    let descriptors = protox::compile(&files, ["proto"])?;
+    let mut descriptors = protox::compile(&files, ["proto"])?;
     let out = PathBuf::from(std::env::var("OUT_DIR")?).join("descriptors.bin");
     std::fs::write(&out, prost::Message::encode_to_vec(&descriptors))?;
+    for message in descriptors.file.iter_mut().flat_map(|file| &mut file.message_type) {
+        // These fields never reach the code of a stream: see `src/reauthentication.rs`.
+        if let Some(field) = message.field.pop_if(|field| field.number() == REAUTHENTICATION_FIELD) {
+            // An optional field is described as the last oneof.
+            message.oneof_decl.pop_if(|_| field.proto3_optional());
+        }
+    }
     let tonic = tonic_prost_build::configure().codec_path("crate::codec::SizedCodec").service_generator();
     Config::new()
         .service_generator(Box::new(Stubs { tonic }))
@@ -50,7 +59,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .extern_path(".vltava.pubsub.v1.Record", "crate::v1::Record")
         .extern_path(".vltava.pubsub.v1.Header", "crate::v1::Header")
         // Printed without their secrets: see `src/secrets.rs`.
-        .skip_debug([".vltava.v1.ScramRecord", ".vltava.v1.LoginSecretRecord"])
+        .skip_debug([".vltava.v1.ScramRecord", ".vltava.v1.OldPassword", ".vltava.v1.LoginSecretRecord"])
         .compile_fds(descriptors)?;
     Ok(())
 }

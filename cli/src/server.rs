@@ -20,6 +20,7 @@ use vltava_server::{Security, SecurityError, StartError, check_creatable, run_no
 use crate::allocator;
 
 pub fn run(args: ServerArgs) -> CliResult {
+    limits::hide_new_files_from_others();
     let loaded = node_config::load(
         &args,
         |config| Security::check(config).is_ok(),

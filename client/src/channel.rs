@@ -2,19 +2,12 @@
 
 use std::time::Duration;
 
-use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use vltava_model::ErrorCode;
 use vltava_transport::Dialer;
 
 use crate::error::ClientError;
-use crate::security::Credentials;
-
-/// A channel that adds the client's credentials to each call. All service clients of this crate use it.
-#[cfg(not(feature = "oauth"))]
-pub(crate) type SecuredChannel = InterceptedService<Channel, Credentials>;
-#[cfg(feature = "oauth")]
-pub(crate) type SecuredChannel = InterceptedService<crate::security::TokenChannel, Credentials>;
+pub(crate) use crate::security::SecuredChannel;
 
 /// The largest message that this client takes, in bytes.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 64 * 1024 * 1024;

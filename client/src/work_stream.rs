@@ -1,8 +1,9 @@
 //! A stream of the service `Queue`, on which a broker is a member of a share group for a worker.
 
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::Streaming;
+use tonic::{Status, Streaming};
 use vltava_model::{ErrorCode, NodeId};
 use vltava_proto::v1::queue_client::QueueClient;
 use vltava_proto::v1::work_request::Action;
@@ -40,7 +41,10 @@ use crate::streams::StreamSlot;
 pub struct WorkStream {
     /// Bounded by the jobs, since each message is about one.
     requests: mpsc::UnboundedSender<WorkRequest>,
-    responses: Streaming<WorkResponse>,
+    /// Bounded by the grant and the requests.
+    events: mpsc::UnboundedReceiver<Result<Event, Status>>,
+    /// Reads while the worker is busy with a job, because the broker may ask for fresh credentials then.
+    _reader: JoinSet<()>,
     has_dead_letter_topic: Option<bool>,
     _slot: StreamSlot,
 }
@@ -65,7 +69,10 @@ impl WorkStream {
         let response = service.work(UnboundedReceiverStream::new(sent)).await?;
         let has_dead_letter_topic =
             response.metadata().get("vltava-dead-letter-topic").map(|name| !name.is_empty());
-        Ok(Self { requests, responses: response.into_inner(), has_dead_letter_topic, _slot: slot })
+        let (received, events) = mpsc::unbounded_channel();
+        let mut reader = JoinSet::new();
+        reader.spawn(read_events(response.into_inner(), received));
+        Ok(Self { requests, events, _reader: reader, has_dead_letter_topic, _slot: slot })
     }
 
     /// Whether the group had a dead-letter topic when the stream was opened; `None` if the broker does not say.
@@ -88,12 +95,21 @@ impl WorkStream {
     /// # Cancel safety
     /// This method is cancel safe. A cancelled call loses no event.
     pub async fn next(&mut self) -> Result<Option<Event>, ClientError> {
-        while let Some(response) = self.responses.message().await? {
-            // A later release may have other events.
-            if response.event.is_some() {
-                return Ok(response.event);
+        Ok(self.events.recv().await.transpose()?)
+    }
+}
+
+async fn read_events(
+    mut responses: Streaming<WorkResponse>,
+    events: mpsc::UnboundedSender<Result<Event, Status>>,
+) {
+    while let Some(response) = responses.message().await.transpose() {
+        // A later release may have other events.
+        if let Some(event) = response.map(|response| response.event).transpose() {
+            let is_last = event.is_err();
+            if events.send(event).is_err() || is_last {
+                return;
             }
         }
-        Ok(None)
     }
 }

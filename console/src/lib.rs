@@ -82,6 +82,8 @@ pub struct Settings {
     pub config_value: fn(&str, &str) -> String,
     /// Lowers the priority of the calling thread. Each of the console's threads calls it first.
     pub on_thread_start: fn(),
+    /// Finds the sender's address in the extensions of a request.
+    pub browser_address: fn(&axum::http::Extensions) -> Option<std::net::IpAddr>,
     /// For keys and values that name a schema of a registry.
     pub decoder: Option<Arc<vltava_schemas::Decoder>>,
 }
@@ -95,6 +97,7 @@ impl Default for Settings {
             changes: ChangePolicy::AfterLogin,
             config_value,
             on_thread_start: || {},
+            browser_address: |_| None,
             decoder: None,
         }
     }

@@ -1,16 +1,12 @@
 //! Refuses requests that other sites make browsers send, and adds the security headers of the responses.
-//!
-//! A page on another site can make a browser send any request here. It can also read the response if its host
-//! name resolves to this node after the page was loaded (DNS rebinding). Such requests have that site's name
-//! in `Host`, so only names are accepted that no other site can have.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use vltava_model::host_header;
 
 use crate::login::Login;
 use crate::response::Json;
@@ -48,7 +44,7 @@ impl OriginCheck {
     fn refusal(&self, path: &str, headers: &HeaderMap) -> Option<String> {
         let text = |name| headers.get(name).map(|value: &HeaderValue| value.to_str().unwrap_or_default());
         let host = text(header::HOST).unwrap_or_default();
-        if !self.is_own_host(host_name(host)) {
+        if !host_header::is_own(host, &self.hosts) {
             return Some(format!(
                 "`{host}` is not a name of this node: open the console by the node's IP address, or by a name in its advertised.listeners\n"
             ));
@@ -66,22 +62,6 @@ impl OriginCheck {
             path.starts_with("/api/") && site.is_some_and(|site| !matches!(site, "same-origin" | "none"));
         (is_foreign || is_cross_site)
             .then(|| "cross-site request refused: open the console directly\n".to_owned())
-    }
-
-    fn is_own_host(&self, name: &str) -> bool {
-        let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
-        name.parse::<IpAddr>().is_ok()
-            || name == "localhost"
-            || name.ends_with(".localhost")
-            || self.hosts.iter().any(|host| host.eq_ignore_ascii_case(&name))
-    }
-}
-
-/// The host of `HOST:PORT`, without the brackets of an IPv6 address.
-fn host_name(host: &str) -> &str {
-    match host.strip_prefix('[') {
-        Some(rest) => rest.split(']').next().unwrap_or_default(),
-        None => host.split(':').next().unwrap_or_default(),
     }
 }
 
@@ -115,8 +95,10 @@ mod tests {
     use super::*;
 
     fn is_accepted(path: &str, headers: &[(&'static str, &str)]) -> bool {
-        let sessions =
-            BrowserSessions::new(Box::new(|_| unreachable!("nobody is asked")), crate::Settings::default());
+        let sessions = BrowserSessions::new(
+            Box::new(|_, _| unreachable!("nobody is asked")),
+            crate::Settings::default(),
+        );
         let check = OriginCheck::new(vec!["node1.example".into()], Arc::new(sessions));
         let headers = headers
             .iter()

@@ -1,6 +1,7 @@
 //! Who looks at the console: each login has a client of its own, so that the cluster shows what that user may
 //! see.
 
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
@@ -54,13 +55,13 @@ const OUTLINE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Topics, clients and groups on the overview.
 const OVERVIEW_ROWS: usize = 5;
 
-/// Creates the client that sends requests for a login, or for a browser without one. Called within a runtime;
+/// Creates the client that sends requests for a login, or for a browser without one, at an address. Called within a runtime;
 /// must not block.
 ///
 /// The browser shows everything that the client is allowed to see. So where there is an authorizer, a client
 /// without a login must not have the node's own permissions. The error `SASL_AUTHENTICATION_FAILED` makes the
 /// browser ask for a login.
-pub type Connect = Box<dyn Fn(Option<&Login>) -> Result<Client, ClientError> + Send + Sync>;
+pub type Connect = Box<dyn Fn(Option<&Login>, Option<IpAddr>) -> Result<Client, ClientError> + Send + Sync>;
 
 /// The most recently used sessions.
 pub struct BrowserSessions {
@@ -73,6 +74,8 @@ pub struct BrowserSessions {
 /// The client of one login, with cached responses: what a user sees depends on the login.
 pub struct BrowserSession {
     login: Option<Login>,
+    /// That of the browser, on which ACLs may depend. `None` without a login, when there are no ACLs.
+    address: Option<IpAddr>,
     pub settings: Arc<Settings>,
     used_at: Mutex<Instant>,
     pub client: Client,
@@ -128,22 +131,28 @@ impl BrowserSessions {
         self.sessions.locked()
     }
 
-    fn session(self: &Arc<Self>, login: Option<Login>) -> Result<Arc<BrowserSession>, ClientError> {
+    fn session(
+        self: &Arc<Self>,
+        login: Option<Login>,
+        address: Option<IpAddr>,
+    ) -> Result<Arc<BrowserSession>, ClientError> {
         let mut sessions = self.lock();
-        let session = match sessions.iter().position(|session| session.login == login) {
-            Some(place) => sessions.remove(place),
-            None => {
-                let session = Arc::new(BrowserSession::new(
-                    (self.connect)(login.as_ref())?,
-                    login,
-                    self.settings.clone(),
-                ));
-                if matches!(session.login, Some(Login::Token(_))) {
-                    tokio::spawn(self.clone().forget_when_idle(Arc::downgrade(&session)));
+        let session =
+            match sessions.iter().position(|session| session.login == login && session.address == address) {
+                Some(place) => sessions.remove(place),
+                None => {
+                    let session = Arc::new(BrowserSession::new(
+                        (self.connect)(login.as_ref(), address)?,
+                        login,
+                        address,
+                        self.settings.clone(),
+                    ));
+                    if matches!(session.login, Some(Login::Token(_))) {
+                        tokio::spawn(self.clone().forget_when_idle(Arc::downgrade(&session)));
+                    }
+                    session
                 }
-                session
-            }
-        };
+            };
         *session.used_at.locked() = Instant::now();
         sessions.push(session.clone());
         if sessions.len() > SESSIONS_MAX {
@@ -167,7 +176,7 @@ impl BrowserSessions {
 }
 
 impl BrowserSession {
-    fn new(client: Client, login: Option<Login>, settings: Arc<Settings>) -> Self {
+    fn new(client: Client, login: Option<Login>, address: Option<IpAddr>, settings: Arc<Settings>) -> Self {
         let registry = RegistryClient::new(ClusterRegistry(client.clone()));
         let plain_decoder = settings.decoder.as_ref().filter(|decoder| !decoder.has_registry());
         Self {
@@ -175,6 +184,7 @@ impl BrowserSession {
                 .map(|decoder| Arc::new(decoder.with_built_in_registry(registry.clone()))),
             registry,
             login,
+            address,
             settings,
             used_at: Mutex::new(Instant::now()),
             outline: Cache::with_lifetime(OUTLINE_LIFETIME),
@@ -366,7 +376,9 @@ impl FromRequestParts<Arc<BrowserSessions>> for ApiRequest {
         parts: &mut Parts,
         sessions: &Arc<BrowserSessions>,
     ) -> Result<Self, ApiError> {
-        let session = sessions.session(Login::of(&parts.headers))?;
+        let login = Login::of(&parts.headers);
+        let address = (sessions.settings.browser_address)(&parts.extensions).filter(|_| login.is_some());
+        let session = sessions.session(login, address)?;
         // Cached responses must not outlive a token.
         if matches!(session.login, Some(Login::Token(_))) {
             session.outline().await?;
@@ -403,9 +415,11 @@ mod tests {
 
     #[tokio::test]
     async fn each_login_has_a_client_of_its_own_until_others_need_the_place() {
-        let sessions =
-            Arc::new(BrowserSessions::new(Box::new(|_| Client::connect("127.0.0.1:1")), Settings::default()));
-        let visit = |user: &str| sessions.session(Login::of(&of(user))).unwrap();
+        let sessions = Arc::new(BrowserSessions::new(
+            Box::new(|_, _| Client::connect("127.0.0.1:1")),
+            Settings::default(),
+        ));
+        let visit = |user: &str| sessions.session(Login::of(&of(user)), None).unwrap();
         let alice = visit("alice");
         assert!(Arc::ptr_eq(&alice, &visit("alice")) && !Arc::ptr_eq(&alice, &visit("bob")));
         for guess in 0..100 {

@@ -11,7 +11,7 @@ use super::*;
 
 /// Asks a console whose cluster wants a login, and can't be reached with one.
 async fn ask(path: &str, headers: &[(&str, &str)]) -> Response<Body> {
-    let connect = |login: Option<&Login>| match login {
+    let connect = |login: Option<&Login>, _| match login {
         None => Err(ClientError::new(ErrorCode::SaslAuthenticationFailed, "log in")),
         Some(_) => Client::connect("127.0.0.1:1"),
     };
@@ -31,7 +31,7 @@ const HOST: (&str, &str) = ("host", "127.0.0.1:8092");
 
 #[tokio::test]
 async fn requests_run_on_the_consoles_own_threads() {
-    let connect = |_: Option<&Login>| {
+    let connect = |_: Option<&Login>, _| {
         Err(ClientError::new(ErrorCode::BrokerNotAvailable, format!("{:?}", std::thread::current().name())))
     };
     let options = Options { hosts: Vec::new(), connect: Box::new(connect), settings: Settings::default() };

@@ -12,6 +12,7 @@ mod level;
 mod mirror_state;
 pub mod plain;
 pub mod pubsub;
+pub mod reauthentication;
 pub mod schema_records;
 mod secrets;
 pub mod status;

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::v1::{LoginSecretRecord, ScramRecord};
+use crate::v1::{LoginSecretRecord, OldPassword, ScramRecord};
 
 impl fmt::Debug for ScramRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -11,6 +11,12 @@ impl fmt::Debug for ScramRecord {
             .field("mechanism", &self.mechanism())
             .field("iterations", &self.iterations)
             .finish_non_exhaustive()
+    }
+}
+
+impl fmt::Debug for OldPassword {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("OldPassword").field("valid_until_ms", &self.valid_until_ms).finish_non_exhaustive()
     }
 }
 
@@ -38,10 +44,12 @@ mod tests {
             iterations: 4096,
             stored_key: key(),
             server_key: key(),
+            old: None,
         };
-        let request = AlterUsersRequest { set: vec![scram], delete: Vec::new() };
+        let old = OldPassword { valid_until_ms: 1, stored_key: key(), server_key: key() };
+        let request = AlterUsersRequest { set: vec![scram], ..AlterUsersRequest::default() };
         let secret = Record::LoginSecret(LoginSecretRecord { secret: key() });
-        let shown = format!("{request:?} {:?}", MetadataRecord { record: Some(secret) });
+        let shown = format!("{request:?} {old:?} {:?}", MetadataRecord { record: Some(secret) });
         assert!(shown.contains("alice") && shown.contains("4096"), "{shown}");
         assert!(!shown.contains("key"), "{shown}");
     }

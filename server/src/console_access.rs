@@ -1,7 +1,8 @@
 //! How the console of this node connects to brokers: with the login of its user, or without one where the
-//! gRPC listener accepts everybody. Never with the node's own certificate, which would give users its
-//! permissions.
+//! gRPC listener accepts everybody. The node's own certificate only ever vouches for the address of a user
+//! with a login: alone, it would give the user the node's permissions.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use vltava_console::{ChangePolicy, Login, Options, Settings};
 use vltava_metadata::{BrokerState, Image};
 use vltava_model::ErrorCode;
 use vltava_node::config::{Address, Config, ListenerName, ListenerSecurity, SecurityConfig, in_own_unit};
+use vltava_node::http::Peer;
 use vltava_schemas::{Decoder, Priority, RegistryOptions};
 use vltava_security::sasl::Mechanism;
 use vltava_transport::ClientAuth;
@@ -23,6 +25,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct ConsoleAccess {
     /// The node's settings for outgoing connections, without its certificate.
     security: Security,
+    /// The same with the certificate. Set if there are ACLs, with which brokers verify every login.
+    as_node: Option<Security>,
     login: LoginPolicy,
 }
 
@@ -44,12 +48,26 @@ impl ConsoleAccess {
         if !config.console {
             return Ok(None);
         }
-        let security = match config.security.dialing.clone() {
-            Some(tls) => Security::tls_with_stores(ClientTlsOptions { keystore: None, ..tls })?,
+        let secure = |tls: Option<ClientTlsOptions>| match tls {
+            Some(tls) => Security::tls_with_stores(tls),
             // The cluster has no encryption, so its network counts as trusted.
-            None => Security::trusted_network(),
+            None => Ok(Security::trusted_network()),
         };
-        Ok(Some(Self { security, login: login_policy(&config.security) }))
+        let dialing = &config.security.dialing;
+        Ok(Some(Self {
+            security: secure(dialing.clone().map(|tls| ClientTlsOptions { keystore: None, ..tls }))?,
+            as_node: config.security.authorizer.then(|| secure(dialing.clone())).transpose()?,
+            login: login_policy(&config.security),
+        }))
+    }
+
+    fn security_for(&self, login: Option<&Login>, address: Option<IpAddr>) -> Result<Security, ClientError> {
+        match (&self.as_node, login, address) {
+            (Some(as_node), Some(_), Some(address)) if self.login == LoginPolicy::Required => {
+                Ok(self.login.apply(as_node.clone(), login)?.for_browser_at(address))
+            }
+            _ => self.login.apply(self.security.clone(), login),
+        }
     }
 
     /// `image` returns the controller's newest metadata, from which a node without a broker gets the brokers'
@@ -61,8 +79,8 @@ impl ConsoleAccess {
     ) -> Options {
         let hosts = config.advertised.iter().map(|listener| listener.address.host.clone()).collect();
         let own = config.advertised.get(&ListenerName::Grpc).map(ToString::to_string);
-        let connect = move |login: Option<&Login>| {
-            let security = self.login.apply(self.security.clone(), login)?;
+        let connect = move |login: Option<&Login>, address| {
+            let security = self.security_for(login, address)?;
             let servers = match &own {
                 Some(own) => vec![own.clone()],
                 None => image().map(|image| brokers(&image)).unwrap_or_default(),
@@ -82,6 +100,7 @@ impl ConsoleAccess {
             },
             config_value: in_own_unit,
             on_thread_start: vltava_threads::make_thread_preemptible,
+            browser_address: Peer::address_of,
             decoder: Some(Arc::new(Decoder::new(registry_options(config), Priority::Background))),
         };
         Options { hosts, connect: Box::new(connect), settings }

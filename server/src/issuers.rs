@@ -10,6 +10,7 @@ use vltava_broker_core::state::BrokerState;
 use vltava_node::config::{ListenerName, SecurityConfig};
 use vltava_node::metrics::{MetricValue, Sample};
 use vltava_security::sasl::Mechanism;
+use vltava_security::sasl::token::TokenRules;
 use vltava_transport::{ClientAuth, TlsError, shared_authorities, unusable_authorities};
 
 /// Listeners with equal settings share their issuer.
@@ -20,7 +21,10 @@ pub struct Issuers {
 }
 
 impl Issuers {
-    pub fn new(config: &SecurityConfig) -> Result<Self, InvalidKeySource> {
+    /// `subject` is that of the node's own certificate.
+    pub fn new(config: &SecurityConfig, subject: Option<&str>) -> Result<Self, InvalidKeySource> {
+        let node_names = config.listeners.values().filter_map(|listener| listener.names.name(subject?).ok());
+        let node_names = Vec::from_iter(node_names.map(|name| name.to_string()));
         let mut issuers = Self::default();
         for (name, listener) in &config.listeners {
             let Some(tokens) = listener.tokens.clone() else { continue };
@@ -32,7 +36,8 @@ impl Issuers {
                 source,
                 refresh: tokens.refresh,
                 max_age: tokens.max_age,
-                rules: tokens.rules,
+                rules: TokenRules { node_names: node_names.clone(), ..tokens.rules },
+                discovers_issuer: tokens.discovers_issuer,
                 is_required: sharing.any(|other| other.mechanisms.contains(&Mechanism::OAuthBearer)),
             };
             let index =

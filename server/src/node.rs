@@ -270,7 +270,7 @@ async fn start(
                 broker.serve_kafka_once_started(listener_access, Box::new(listen));
             }
             let name = ListenerName::SchemaRegistry;
-            let api = schema_registry::install(&broker, security.listener_access(&name, &access));
+            let api = schema_registry::install(&config, &broker, security.listener_access(&name, &access));
             registry_server = registry.map(|listener| {
                 let incoming = certificates
                     .secure(&name, listener)

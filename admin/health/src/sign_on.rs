@@ -1,4 +1,4 @@
-//! Finds brokers that cannot read an identity provider's signing keys, and ACLs of groups that have no effect.
+//! Finds brokers that cannot read an identity provider's signing keys, and ACLs that have no effect.
 
 use vltava_model::text::one_line;
 use vltava_proto::v1::{BrokerCondition, SigningKeys};
@@ -47,6 +47,11 @@ pub(crate) fn warnings(conditions: &[BrokerCondition]) -> Vec<Problem> {
             format!("ACLs that name a group have no effect ({count})"),
             remedy,
         ));
+    }
+    if let Some(count @ 1..) = conditions.iter().map(|it| it.unmatchable_acls).max() {
+        let remedy = "replace those in `vltava acls list` whose host is no IP address or subnet, or whose principal \
+                      begins with neither User: nor Group:. Subnets apply after `vltava upgrade finalize`";
+        warnings.push(Problem::new("unmatchable-acls", format!("ACLs match no client ({count})"), remedy));
     }
     warnings
 }

@@ -11,7 +11,7 @@ use vltava_metadata::access::{
     acl_to_proto, filter_from_proto, operation_from_proto, quota_to_proto, resource_from_proto,
 };
 use vltava_model::access::acl::CLUSTER;
-use vltava_model::access::{AclFilter, ResourceType, ScramMechanism};
+use vltava_model::access::{AclFilter, ResourceType};
 use vltava_model::{ErrorCode, Refusal};
 use vltava_proto::v1::access_server::Access;
 use vltava_proto::v1::*;
@@ -154,17 +154,9 @@ async fn describe_users(
     caller: &Caller,
     request: DescribeUsersRequest,
 ) -> Result<DescribeUsersResponse, Refusal> {
-    let names = Some(request.names).filter(|names| !names.is_empty());
-    let users = access::describe_users(state, caller, names, Freshness::Current)?;
-    let users = users.into_iter().map(|(name, credentials)| User {
-        name,
-        credentials: credentials.into_iter().map(user_credential).collect(),
-    });
-    Ok(DescribeUsersResponse { users: users.collect() })
-}
-
-fn user_credential((mechanism, iterations): (ScramMechanism, u32)) -> UserCredential {
-    UserCredential { mechanism: mechanism.number().into(), iterations }
+    Ok(DescribeUsersResponse {
+        users: access::describe_users(state, caller, request.names, Freshness::Current)?,
+    })
 }
 
 async fn describe_quotas(

@@ -46,6 +46,10 @@ pub async fn describe(
             Ok(remote) => {
                 response.producers.extend(remote.producers);
                 response.logins += remote.logins;
+                for (user, used_ms) in remote.old_password_used_ms {
+                    let latest = response.old_password_used_ms.entry(user).or_default();
+                    *latest = used_ms.max(*latest);
+                }
             }
             Err(node) => response.missing_brokers.push(node.get()),
         }
@@ -89,5 +93,11 @@ fn describe_local(
         producers,
         logins: caller.other_logins(&request.user) as u64,
         missing_brokers: Vec::new(),
+        old_password_used_ms: request
+            .old_passwords
+            .then(|| state.access().old_password_uses())
+            .into_iter()
+            .flatten()
+            .collect(),
     }
 }

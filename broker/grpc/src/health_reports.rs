@@ -201,6 +201,7 @@ fn describe_local(services: &Services) -> BrokerCondition {
         limits: limit_usage::collect(services),
         signing_keys: state.access().issuers().iter().map(|issuer| signing_keys(issuer)).collect(),
         inactive_group_acls: state.access().inactive_group_acls() as u32,
+        unmatchable_acls: state.access().unmatchable_acls() as u32,
         certificates: (state.options.certificates)().into_iter().map(certificate_expiry).collect(),
         filling_directories: disks::filling(state).into_iter().map(filling_directory).collect(),
         abandoned_groups: services.groups.lags.load().abandoned(now_ms, state.image().mirrors()),

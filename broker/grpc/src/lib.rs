@@ -45,6 +45,7 @@ pub mod offsets;
 pub mod plain;
 pub mod produce;
 pub mod quotas;
+mod reauthentication;
 pub mod schedule;
 pub mod search;
 pub mod share;

@@ -49,6 +49,7 @@ use crate::health;
 use crate::health_reports::HealthReportService;
 use crate::log::{LogService, ReplicaService};
 use crate::message_memory::{WithMessageMemory, carries_records};
+use crate::reauthentication::WithReauthentication;
 use crate::schedule::ScheduleService;
 use crate::share::ShareGroupService;
 use crate::subscribe::ConsumerGroupService;
@@ -116,8 +117,8 @@ impl GrpcListeners {
         let NamedRoutes { routes, mut names } = routes;
         let routes = routes.add_service(health_server);
         names.push(tonic_health::pb::health_server::SERVICE_NAME);
-        let service =
-            WithGzip { service: routes.prepare(), state: state.clone(), is_delegated: carries_records };
+        let service = WithReauthentication { service: routes.prepare(), access: Arc::new(access.clone()) };
+        let service = WithGzip { service, state: state.clone(), is_delegated: carries_records };
         let service = AuthenticationLayer::new(access).layer(service);
         let service = AdmissionLayer::new(state.clone()).layer(service);
         let serving: BoxFuture<'static, ()> = Box::pin(server.serve(incoming, service, stop));

@@ -31,6 +31,7 @@ use vltava_transport::{MessageSplitBody, PeerInfo};
 use super::connection_shares::ConnectionShares;
 use super::gzip::{self, CompressedBody, GzipBudget, GzipOptions};
 use super::quotas;
+use super::reauthentication::CredentialsReader;
 
 const PRODUCE: &str = "/vltava.v1.Log/Produce";
 const APPEND: &str = "/vltava.v1.Log/Append";
@@ -174,6 +175,7 @@ where
         let is_unary = [APPEND, PUBLISH].contains(&path);
         let appender: Option<Caller> = request.extensions().get().filter(|_| is_unary).cloned();
         let is_compressed = request.extensions().get::<CompressedBody>().is_some();
+        let credentials_reader = request.extensions_mut().remove::<CredentialsReader>();
         let client = request.extensions().get().and_then(PeerInfo::address);
         if let Some(memory) = &memory {
             request.extensions_mut().insert(memory.clone());
@@ -196,6 +198,9 @@ where
                     body,
                     GzipOptions { budget, message_bytes_max: self.message_bytes_max, is_unary },
                 );
+            }
+            if let Some(reader) = credentials_reader {
+                body = reader.read_from(body);
             }
             SharedBody::new(LimitedBody { body, message_bytes_max: self.message_bytes_max }, memory.as_ref())
         });

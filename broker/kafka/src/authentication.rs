@@ -148,7 +148,6 @@ async fn admit(
         connection: Caller::next_connection(),
         used_until: 0,
         open_connection: connection.open_connection().cloned(),
-        expires: None,
         groups: None,
         session: None,
         access: listener_access.access.clone(),
@@ -213,11 +212,11 @@ async fn log_in(
         connection.flush().await?;
         match next {
             LoginAction::Continue => {}
-            LoginAction::Accept(mut session) => {
-                caller.groups = session.claims.take().map(TokenGroups::new);
+            LoginAction::Accept(session, proof) => {
+                caller.groups = TokenGroups::of(&proof);
                 caller.principal = session.principal.clone();
-                caller.expires = session.expires;
-                caller.session = listener_access.session(session.principal.name(), session.mechanism);
+                // An expired login may still be renewed, so only the next request finds out.
+                caller.session = listener_access.session(session.principal.name(), &proof, None);
                 return Ok(AuthenticatedClient { caller, session: Some(session) });
             }
             LoginAction::Refuse(cause) => {
@@ -298,7 +297,7 @@ async fn handle_raw_token(
     message: Bytes,
 ) -> (Option<Vec<Bytes>>, LoginAction) {
     let (response, next) = step(login, listener_access, host, message).await;
-    if let LoginAction::Accept(LoginSession { mechanism: Mechanism::Gssapi, .. }) = next {
+    if let LoginAction::Accept(LoginSession { mechanism: Mechanism::Gssapi, .. }, _) = next {
         // The client would take even an empty token for the response to its first request.
         return (None, next);
     }

@@ -4,15 +4,18 @@
 //! The number of requests in flight and their memory are limited, per connection and in total
 //! ([`vltava_broker_core::request_memory`]): a client that sends more waits.
 
+use std::future::poll_fn;
 use std::net::{IpAddr, Ipv4Addr};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, Sleep};
-use vltava_access::{Caller, ListenerAccess};
+use vltava_access::{Caller, ListenerAccess, SessionEnd, TokenGroups};
 use vltava_broker_core::request_memory::{self, MemoryPermit};
 use vltava_broker_core::state::BrokerState;
 use vltava_kafka::{ApiKey, Request};
@@ -31,6 +34,9 @@ use super::{dispatch, known_topics, produce, versions};
 
 /// Memory for one connection's requests in flight, in KiB; a larger request is accepted alone.
 const CONNECTION_KIB_MAX: usize = 32 * 1024;
+
+/// How long the requests in flight may take once the password of their connection is no longer valid.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A connection's only request needs no shared memory up to this size, in KiB, so that small requests get
 /// through whatever other clients do.
@@ -73,15 +79,16 @@ pub async fn run(server: Arc<KafkaServer>, listener_access: Arc<ListenerAccess>,
             Err(cause) => return log_rejection(&client, host, &cause),
         };
     caller.identify_connection();
-    let user_deleted = caller.user_deleted();
+    let session_end = caller.wait_for_session_end();
     let share_sessions = ShareSessionsGuard { server: &server, connection: caller.connection };
     let reauthentication = Reauthentication::new(session);
     let mut peer = ConnectionState { listener_access, caller, reauthentication, mute: Mute::default() };
     let (input, output) = tokio::io::split(connection);
     let mut input = BufReader::with_capacity(INPUT_BUFFER_BYTES, input);
     let (queue, in_flight) = mpsc::channel(IN_FLIGHT_MAX);
+    let is_closing = AtomicBool::new(false);
     let reading = async {
-        let ended = read_requests(&server, &mut peer, &mut input, queue).await;
+        let ended = read_requests(&server, &mut peer, &mut input, queue, &is_closing).await;
         server.share_sessions().stop_fetching(share_sessions.connection);
         let is_expired = matches!(ended, Err(RequestError::SessionExpired));
         if let Err(cause) = ended {
@@ -102,18 +109,38 @@ pub async fn run(server: Arc<KafkaServer>, listener_access: Arc<ListenerAccess>,
                 cause => warn(&client, host, &cause),
             }
         }
+        if is_closing.load(Ordering::Relaxed) {
+            // Closing a socket with unread input would reset the connection, and discard the last responses.
+            let _ = tokio::io::copy_buf(&mut input, &mut tokio::io::sink()).await;
+        }
         is_expired
     };
     // Requests in flight get their responses even if the client sends no more, unless its session has
     // expired. A request that gets no response closes both directions.
     let writing = write_responses(&client, output, in_flight, state.options.connections_idle_max);
-    tokio::pin!(reading, writing);
+    let ending = async {
+        if session_end.await == SessionEnd::UserDeleted {
+            return tracing::info!(client, "closing a Kafka client's connection: its user was deleted");
+        }
+        // The client may have the current password, and would repeat a request that has no response.
+        tracing::info!(client, "closing a Kafka client's connection: its password is no longer valid");
+        is_closing.store(true, Ordering::Relaxed);
+        tokio::time::sleep(CLOSE_TIMEOUT).await;
+    };
+    let serving = async {
+        tokio::pin!(reading, writing);
+        tokio::select! {
+            // The writer relies on being polled after the reader.
+            biased;
+            is_expired = &mut reading => if !is_expired { writing.await },
+            () = &mut writing => if is_closing.load(Ordering::Relaxed) { reading.await; },
+        }
+    };
     tokio::select! {
-        // The writer relies on being polled after the reader.
+        // The reader relies on being polled after `is_closing` is set.
         biased;
-        () = user_deleted => tracing::info!(client, "closing a Kafka client's connection: its user was deleted"),
-        is_expired = &mut reading => if !is_expired { writing.await },
-        () = &mut writing => {}
+        () = ending => {}
+        () = serving => {}
     }
 }
 
@@ -147,6 +174,7 @@ async fn read_requests(
     peer: &mut ConnectionState,
     input: &mut (impl AsyncRead + Unpin),
     queue: mpsc::Sender<InFlightRequest>,
+    is_closing: &AtomicBool,
 ) -> Result<(), RequestError> {
     let state = &server.services.state;
     let connection_memory = Arc::new(Semaphore::new(CONNECTION_KIB_MAX));
@@ -160,7 +188,11 @@ async fn read_requests(
         // A client that waits for a response is not idle.
         let is_idle = || connection_memory.available_permits() == CONNECTION_KIB_MAX;
         let mut head = AsyncReadExt::chain(prefix.as_slice(), &mut *input);
-        let length = next_length(state, &mut head, idle_timer.as_mut(), is_idle).await?;
+        let length = tokio::select! {
+            biased;
+            () = poll_fn(|_| if is_closing.load(Ordering::Relaxed) { Poll::Ready(()) } else { Poll::Pending }) => None,
+            length = next_length(state, &mut head, idle_timer.as_mut(), is_idle) => length?,
+        };
         let Some(length) = length else { return Ok(()) };
         // Requests that a proxy has held back arrive together, and so do not vouch for each other.
         if is_idle() {
@@ -238,9 +270,11 @@ impl ConnectionState {
                 };
                 return (Box::pin(delayed), Some(cause));
             }
-            LoginAction::Accept(mut session) => {
-                self.caller.groups = session.claims.take().map(vltava_access::TokenGroups::new);
-                self.caller.expires = session.expires;
+            LoginAction::Accept(session, proof) => {
+                self.caller.groups = TokenGroups::of(&proof);
+                if let Some(current) = &self.caller.session {
+                    current.renew(self.listener_access.session(session.principal.name(), &proof, None));
+                }
                 self.reauthentication.renewed(session);
             }
             LoginAction::Continue => {}

@@ -15,8 +15,7 @@ use vltava_kafka::messages::sasl_authenticate_response::SaslAuthenticateResponse
 use vltava_kafka::messages::sasl_handshake_response::SaslHandshakeResponse;
 use vltava_model::ErrorCode;
 use vltava_security::principal::Principal;
-use vltava_security::sasl::claims::Claims;
-use vltava_security::sasl::{Exchange, ExchangeStep, Mechanism};
+use vltava_security::sasl::{Exchange, ExchangeStep, Mechanism, Proof};
 
 use super::errors::NONE;
 
@@ -32,8 +31,6 @@ const REAUTHENTICATION_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// Who has logged in on a connection, and how.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LoginSession {
-    /// Those of a token, until the connection takes them.
-    pub claims: Option<Claims>,
     pub principal: Principal,
     pub mechanism: Mechanism,
     /// When the session expires; `None` if it lasts as long as the connection.
@@ -46,7 +43,7 @@ pub enum LoginAction {
     /// Wait for the client's next message.
     Continue,
     /// The client has logged in and may send requests.
-    Accept(LoginSession),
+    Accept(LoginSession, Proof),
     /// Close the connection. The cause is for the log: clients get less detail.
     Refuse(String),
 }
@@ -148,7 +145,7 @@ impl Login {
                 *exchange = Some(next);
                 (success(response), LoginAction::Continue)
             }
-            ExchangeStep::Done { name, response, session_lifetime, claims } => {
+            ExchangeStep::Done { name, response, session_lifetime, proof } => {
                 let principal = Principal::user(&name);
                 if let Some(owner) = self.owner.as_ref().filter(|owner| **owner != principal) {
                     let message =
@@ -158,7 +155,7 @@ impl Login {
                 let expires = session_lifetime.and_then(|lifetime| now.checked_add(lifetime));
                 let mut response = success(response);
                 response.session_lifetime_ms = session_lifetime.map_or(0, milliseconds);
-                (response, LoginAction::Accept(LoginSession { principal, mechanism, expires, claims }))
+                (response, LoginAction::Accept(LoginSession { principal, mechanism, expires }, proof))
             }
             ExchangeStep::Refused(refusal) => {
                 (failed(mechanism.refusal()), LoginAction::Refuse(format!("{mechanism}: {refusal}")))
@@ -264,7 +261,12 @@ mod tests {
 
     fn done(name: &str, lifetime: Option<u64>) -> ExchangeStep {
         let session_lifetime = lifetime.map(Duration::from_secs);
-        ExchangeStep::Done { name: name.to_owned(), response: b"v=".to_vec(), session_lifetime, claims: None }
+        ExchangeStep::Done {
+            name: name.to_owned(),
+            response: b"v=".to_vec(),
+            session_lifetime,
+            proof: Proof::KerberosTicket,
+        }
     }
 
     /// A login whose mechanism is chosen.
@@ -292,13 +294,9 @@ mod tests {
         let (response, next) = login.apply_step(done("alice", Some(60)), now);
         assert_eq!((response.error_code, response.session_lifetime_ms), (0, 60_000));
         let expires = Some(now + Duration::from_secs(60));
-        let session = LoginSession {
-            principal: Principal::user("alice"),
-            claims: None,
-            mechanism: Mechanism::Plain,
-            expires,
-        };
-        assert_eq!(next, LoginAction::Accept(session));
+        let session =
+            LoginSession { principal: Principal::user("alice"), mechanism: Mechanism::Plain, expires };
+        assert_eq!(next, LoginAction::Accept(session, Proof::KerberosTicket));
     }
 
     #[test]
@@ -306,7 +304,7 @@ mod tests {
         let mut login = chosen(1);
         let (response, next) = login.apply_step(done("alice", None), Instant::now());
         assert_eq!(response.session_lifetime_ms, 0);
-        assert!(matches!(next, LoginAction::Accept(LoginSession { expires: None, .. })), "{next:?}");
+        assert!(matches!(next, LoginAction::Accept(LoginSession { expires: None, .. }, _)), "{next:?}");
     }
 
     #[test]
@@ -358,12 +356,7 @@ mod tests {
 
     #[test]
     fn reauthentication_keeps_the_user_and_mechanism() {
-        let session = LoginSession {
-            principal: Principal::user("alice"),
-            claims: None,
-            mechanism: SCRAM,
-            expires: None,
-        };
+        let session = LoginSession { principal: Principal::user("alice"), mechanism: SCRAM, expires: None };
         let (response, _) = Login::reauthenticate(&session).handshake("PLAIN", 1, begin);
         assert_eq!(response.error_code, ErrorCode::UnsupportedSaslMechanism.number());
         assert_eq!(response.mechanisms, ["SCRAM-SHA-256"]);
@@ -373,7 +366,7 @@ mod tests {
             assert_eq!(login.handshake("SCRAM-SHA-256", 1, begin).1, LoginAction::Continue);
             login.apply_step(done(name, None), Instant::now())
         };
-        assert_eq!(log_in("alice").1, LoginAction::Accept(session.clone()));
+        assert_eq!(log_in("alice").1, LoginAction::Accept(session.clone(), Proof::KerberosTicket));
         let (response, next) = log_in("bob");
         assert_eq!(refused(&next, response.error_code), Some(ErrorCode::SaslAuthenticationFailed));
         assert!(response.auth_bytes.is_empty());
@@ -385,7 +378,6 @@ mod tests {
         let at = |seconds| now + Duration::from_secs(seconds);
         let session = |seconds| LoginSession {
             principal: Principal::user("alice"),
-            claims: None,
             mechanism: SCRAM,
             expires: Some(at(seconds)),
         };
@@ -408,12 +400,7 @@ mod tests {
 
     #[test]
     fn a_session_without_an_end_is_not_renewed() {
-        let session = LoginSession {
-            principal: Principal::user("alice"),
-            claims: None,
-            mechanism: SCRAM,
-            expires: None,
-        };
+        let session = LoginSession { principal: Principal::user("alice"), mechanism: SCRAM, expires: None };
         for session in [Some(session), None] {
             let mut reauthentication = Reauthentication::new(session);
             assert!(matches!(

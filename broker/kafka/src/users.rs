@@ -18,6 +18,7 @@ use vltava_kafka::messages::describe_user_scram_credentials_response::{
 };
 use vltava_model::access::{ScramCredential, ScramMechanism};
 use vltava_model::{ErrorCode, Refusal};
+use vltava_proto::v1::UserCredential;
 use vltava_security::sasl::scram;
 
 use super::context::Context;
@@ -33,9 +34,9 @@ pub async fn describe(
     for user in request.users.unwrap_or_default() {
         *named.entry(user.name).or_default() += 1;
     }
-    let names = (!named.is_empty()).then(|| named.keys().cloned().collect());
+    let names = named.keys().cloned().collect();
     let mut users = match access::describe_users(&context.state, &context.caller, names, Freshness::Known) {
-        Ok(users) => users,
+        Ok(users) => BTreeMap::from_iter(users.into_iter().map(|user| (user.name, user.credentials))),
         Err(refusal) => {
             return DescribeUserScramCredentialsResponse {
                 error_code: errors::code(&refusal),
@@ -70,10 +71,10 @@ pub async fn describe(
     }
 }
 
-fn credential_info((mechanism, iterations): (ScramMechanism, u32)) -> CredentialInfo {
+fn credential_info(credential: UserCredential) -> CredentialInfo {
     CredentialInfo {
-        mechanism: mechanism.number(),
-        iterations: i32::try_from(iterations).unwrap_or(i32::MAX),
+        mechanism: i8::try_from(credential.mechanism).unwrap_or_default(),
+        iterations: i32::try_from(credential.iterations).unwrap_or(i32::MAX),
     }
 }
 

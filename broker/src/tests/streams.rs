@@ -4,6 +4,7 @@ use prost::Message;
 use tokio::time::Instant;
 use tonic::Code;
 use vltava_model::access::{Permission, QuotaEntity, QuotaKey, ResourceType};
+use vltava_proto::reauthentication::{self, CredentialsRequest, FreshCredentials};
 use vltava_proto::status;
 use vltava_proto::v1::*;
 use vltava_security::acls;
@@ -65,6 +66,69 @@ async fn a_stream_ends_with_the_login_that_began_it() {
             // Logins expire by the wall clock, which may differ a little from this one.
             assert!(began.elapsed() >= session / 2, "{method} ended after {:?}", began.elapsed());
         }
+        broker.close().await;
+    })
+    .await;
+}
+
+#[test]
+fn every_stream_of_clients_with_further_requests_has_the_fields_for_reauthentication() {
+    let all = prost_types::FileDescriptorSet::decode(vltava_proto::DESCRIPTORS).unwrap();
+    let has_field = |name: &str| {
+        let mut messages =
+            all.file.iter().flat_map(|file| file.message_type.iter().map(move |it| (file.package(), it)));
+        let (_, message) =
+            messages.find(|(package, it)| format!(".{package}.{}", it.name()) == name).unwrap();
+        message.field.iter().any(|field| field.number() == 1000)
+    };
+    let mut paths = Vec::new();
+    for (file, service) in all.file.iter().flat_map(|file| file.service.iter().map(move |it| (file, it))) {
+        // Nodes authenticate with certificates.
+        let is_for_nodes = ["Replica", "Controller"].contains(&service.name());
+        for method in
+            service.method.iter().filter(|it| it.client_streaming() && it.server_streaming() && !is_for_nodes)
+        {
+            assert!(has_field(method.input_type()) && has_field(method.output_type()), "{}", method.name());
+            paths.push(format!("/{}.{}/{}", file.package(), service.name(), method.name()));
+        }
+    }
+    paths.sort();
+    assert_eq!(paths, reauthentication::STREAMS);
+}
+
+#[tokio::test]
+async fn a_stream_lasts_as_long_as_its_client_presents_fresh_credentials() {
+    with_timeout(async {
+        let session = Duration::from_secs(2);
+        let super_users = [Principal::user("alice")].into();
+        let acls = acls::AuthorizerSettings { enabled: true, super_users, ..Default::default() };
+        let broker =
+            Broker::start(AccessSettings { acls, session_max: Some(session), ..AccessSettings::default() })
+                .await;
+        broker.set_access(&[]);
+        let (sender, messages) = tokio::sync::mpsc::unbounded_channel::<Bytes>();
+        let mut request = Request::new(tokio_stream::wrappers::UnboundedReceiverStream::new(messages));
+        request.metadata_mut().insert("authorization", ALICE.parse().unwrap());
+        request.metadata_mut().insert(reauthentication::METADATA, "true".parse().unwrap());
+        let mut client = tonic::client::Grpc::new(broker.channel.clone());
+        client.ready().await.unwrap();
+        let path = PathAndQuery::from_static("/vltava.v1.Log/Produce");
+        let mut responses = client.streaming(request, path, RawCodec).await.unwrap().into_inner();
+        let is_request = |message: &Bytes| message.starts_with(&CredentialsRequest::KEY);
+        let began = Instant::now();
+        while began.elapsed() < session {
+            assert!(is_request(&responses.message().await.unwrap().unwrap()));
+            sender.send(FreshCredentials { authorization: ALICE.into() }.encode_to_vec().into()).unwrap();
+        }
+        sender.send(produce(1).encode_to_vec().into()).unwrap();
+        let mut others = Vec::new();
+        let ended = loop {
+            match responses.message().await {
+                Ok(message) => others.extend(message.filter(|it| !is_request(it))),
+                Err(status) => break status,
+            }
+        };
+        assert_eq!((others.len(), ended.code()), (1, Code::Unauthenticated), "{ended:?}");
         broker.close().await;
     })
     .await;

@@ -127,9 +127,8 @@ pub struct CommandConfig {
 
 /// Reads the file only once, because it may be a pipe.
 pub fn read_command_config(file: &Path) -> CliResult<CommandConfig> {
-    let base = file.parent().unwrap_or(Path::new(""));
     let text = files::read_properties(file)?;
-    let security = Security::from_properties(&text, base)
+    let security = Security::from_properties_file(&text, file)
         .map_err(|error| CliError::usage(format!("{}: {error}", file.display())))?;
     let properties = PropertiesFile::new(file.to_owned(), text).map_err(CliError::usage)?;
     let rack = properties.get("client.rack").map(str::to_owned);

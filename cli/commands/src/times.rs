@@ -27,6 +27,10 @@ Times:
 /// SQL can parse a time for every row.
 const WARNINGS_MAX: usize = 5;
 
+pub fn now_ms() -> i64 {
+    Utc::now().timestamp_millis()
+}
+
 /// Parses a flag's time to milliseconds since 1970. Without a zone it is in this machine's.
 pub fn time(text: &str) -> Result<i64, String> {
     time_in(text, &Local).inspect(|time_ms| warn_if_ambiguous(text.trim(), "local time", *time_ms))

@@ -5,12 +5,16 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use vltava_client::Admin;
-use vltava_proto::v1::{FinalizeUpgradeResponse, NodeRole, UpgradeNode};
+use vltava_metadata::access::acl_from_proto;
+use vltava_model::access::AclHost;
+use vltava_model::{ErrorCode, Level};
+use vltava_proto::v1::{AclFilter, FinalizeUpgradeResponse, NodeRole, UpgradeNode};
 
 use crate::client;
 use crate::context::Context;
 use crate::exit::{CliError, CliResult};
 use crate::output::{self, Rows, or_dash};
+use crate::text::one_line;
 
 /// How long to wait for missing nodes without `--timeout`.
 const NODE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -61,6 +65,13 @@ struct Upgrade {
     /// Whether every node supports the highest level.
     ready: bool,
     nodes: Vec<Node>,
+    /// ACLs for subnets, which have no effect before finalizing. `None` if the caller may not list them.
+    #[serde(skip_serializing_if = "is_known_to_be_empty")]
+    pending_acls: Option<Vec<String>>,
+}
+
+fn is_known_to_be_empty(acls: &Option<Vec<String>>) -> bool {
+    acls.as_ref().is_some_and(Vec::is_empty)
 }
 
 #[derive(Serialize)]
@@ -78,7 +89,10 @@ pub async fn run(args: UpgradeArgs, context: &Context) -> CliResult {
     let timeout = context.timeout.map_or(NODE_TIMEOUT, |timeout| timeout / 2);
     match args.command {
         UpgradeCommand::Check => {
-            let upgrade = Upgrade::from(check_nodes(&admin, timeout).await?);
+            let mut upgrade = Upgrade::from(check_nodes(&admin, timeout).await?);
+            if upgrade.level < Level::ACL_SUBNETS.get() {
+                upgrade.pending_acls = subnet_acls(&admin).await?;
+            }
             output::print(context.format, &upgrade, table)?;
             match upgrade.ready {
                 true => Ok(()),
@@ -95,6 +109,21 @@ pub async fn run(args: UpgradeArgs, context: &Context) -> CliResult {
             })
         }
     }
+}
+
+async fn subnet_acls(admin: &Admin) -> CliResult<Option<Vec<String>>> {
+    let acls = match admin.describe_acls(AclFilter::default()).await {
+        // Without an authorizer no ACL has any effect.
+        Err(error) if error.code() == ErrorCode::SecurityDisabled => Vec::new(),
+        Err(error) if error.code() == ErrorCode::ClusterAuthorizationFailed => return Ok(None),
+        acls => acls?,
+    };
+    let subnets =
+        acls.iter().filter(|acl| AclHost::is_subnet(&acl.host) && AclHost::parse(&acl.host).is_some());
+    subnets
+        .map(|acl| Ok(acl_from_proto(acl).map_err(CliError::failed)?.to_string()))
+        .collect::<CliResult<_>>()
+        .map(Some)
 }
 
 /// Repeats the check until every node has reported its levels, or `timeout`.
@@ -119,6 +148,7 @@ impl From<FinalizeUpgradeResponse> for Upgrade {
             highest_level: found.highest_level,
             ready: nodes.iter().all(|node| node.problem.is_none()),
             nodes,
+            pending_acls: Some(Vec::new()),
         }
     }
 }
@@ -141,7 +171,7 @@ impl From<UpgradeNode> for Node {
 }
 
 fn table(upgrade: &Upgrade) -> String {
-    let Upgrade { level, highest_level: highest, ready, nodes } = upgrade;
+    let Upgrade { level, highest_level: highest, ready, nodes, pending_acls } = upgrade;
     let verdict = match (level == highest, ready) {
         (true, _) => "nothing to finalize".to_owned(),
         (false, true) => format!(
@@ -158,6 +188,16 @@ fn table(upgrade: &Upgrade) -> String {
     }
     let mut text = format!("Feature level: {level}, {verdict}\n");
     text.extend(rows.render().lines().map(|line| format!("  {line}\n")));
+    match pending_acls.as_deref() {
+        Some([]) => {}
+        Some(acls) => {
+            text += "These ACLs for subnets match nobody now, and take effect when you finalize:\n";
+            text.extend(acls.iter().map(|acl| format!("  {}\n", one_line(acl))));
+        }
+        None => {
+            text += "Any ACLs for subnets take effect when you finalize. Listing them needs Describe on the cluster.\n"
+        }
+    }
     text
 }
 

@@ -33,6 +33,7 @@ pub fn run(args: DevArgs) -> CliResult {
     // Short stalls are normal here: the build is usually unoptimized, and all nodes share one runtime.
     telemetry::init(args.log_format.into(), "warn,vltava_node::watchdog=error").map_err(CliError::usage)?;
     limits::refuse_huge_pages();
+    limits::hide_new_files_from_others();
     dev_cluster::check_overrides(&args.overrides)?;
     if args.ephemeral {
         return ephemeral::run(&args);

@@ -99,12 +99,12 @@ async fn watch(client: Weak<ClientInner>) {
     }
 }
 
-/// Reloads certificates and tokens whose files have changed: they are rotated before they expire.
+/// Reloads certificates and credentials whose files have changed: they are rotated before they expire.
 async fn refresh(security: Security) {
     if security.has_files()
         && let Ok(Err(error)) = tokio::task::spawn_blocking(move || security.refresh()).await
     {
-        tracing::warn!(%error, "the client's certificates or token can't be reloaded");
+        tracing::warn!(%error, "the client's certificates or credentials can't be reloaded");
     }
 }
 
@@ -135,8 +135,6 @@ async fn watch_broker(
 
 #[cfg(test)]
 mod tests {
-    use tonic::Request;
-    use tonic::service::Interceptor;
     use vltava_proto::v1::MetadataResponse;
 
     use super::*;
@@ -155,13 +153,10 @@ mod tests {
         let client = Client::secured(options, security.clone()).unwrap();
         std::fs::write(&token, "second").unwrap();
         client.update_metadata(&MetadataResponse::default());
-        let sent = || {
-            let request = security.credentials.clone().call(Request::new(())).unwrap();
-            request.metadata().get("authorization").unwrap().to_str().unwrap().to_owned()
-        };
-        assert_eq!(sent(), "Bearer first");
+        let sent = async || security.credentials.authorization().await.unwrap().header;
+        assert_eq!(sent().await, "Bearer first");
         let until = Instant::now() + Duration::from_secs(20);
-        while sent() != "Bearer second" {
+        while sent().await != "Bearer second" {
             assert!(Instant::now() < until, "it still sends the old one");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tonic::Status;
-use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, NodeId, TopicId};
@@ -242,9 +241,7 @@ impl Client {
     }
 
     fn with_credentials(&self, channel: Channel) -> SecuredChannel {
-        #[cfg(feature = "oauth")]
-        let channel = crate::security::TokenChannel { channel, tokens: self.inner.security.tokens.clone() };
-        InterceptedService::new(channel, self.inner.security.credentials.clone())
+        SecuredChannel { channel, credentials: self.inner.security.credentials.clone() }
     }
 
     /// The error of a call to `address` if the cause is the login, a certificate or a TLS mismatch.

@@ -89,12 +89,12 @@ pub(crate) async fn diagnose(
 fn login_error(security: &Security, address: &str, reason: &str) -> ClientError {
     let what = match security.credentials.identity() {
         Some(Identity::User(name)) => format!("the login of user '{name}'"),
-        Some(Identity::Token) => "the token".to_owned(),
         #[cfg(feature = "oauth")]
-        None if security.tokens.is_some() => {
+        Some(Identity::Token) if security.credentials.provider().is_some() => {
             let message = format!("the OAuth login at {address} failed: {reason}");
             return ClientError::new(ErrorCode::SaslAuthenticationFailed, message);
         }
+        Some(Identity::Token) => "the token".to_owned(),
         None => "a client without user and password".to_owned(),
     };
     ClientError::new(ErrorCode::SaslAuthenticationFailed, format!("{address} refuses {what}: {reason}"))

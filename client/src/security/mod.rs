@@ -3,28 +3,29 @@
 //! | module | holds |
 //! |---|---|
 //! | `credentials` | the `authorization` header of each call |
-//! | `token_channel` | tokens from an identity provider |
+//! | `provider_token` | tokens from an identity provider |
+//! | `secured_channel` | sends the credentials with each call, and fresh ones on open streams |
 //! | `tls_options` | keys and certificates |
 //! | `diagnosis` | recognises security errors, for which a retry doesn't help |
 //! | `tls_probe` | checks whether a server speaks TLS |
 
 mod credentials;
 mod diagnosis;
+#[cfg(feature = "oauth")]
+mod provider_token;
+mod secured_channel;
 #[cfg(test)]
 mod tests;
 mod tls_options;
 mod tls_probe;
-#[cfg(feature = "oauth")]
-mod token_channel;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 pub use credentials::Credentials;
 pub(crate) use diagnosis::{diagnose, from_status};
+pub(crate) use secured_channel::SecuredChannel;
 pub use tls_options::{ClientTlsOptions, Pem};
-#[cfg(feature = "oauth")]
-pub(crate) use token_channel::TokenChannel;
 use vltava_client_config::{InvalidProperty, Sasl, TokenSource};
 use vltava_transport::{ClientTls, Dialer, TlsError};
 
@@ -47,8 +48,6 @@ use vltava_transport::{ClientTls, Dialer, TlsError};
 pub struct Security {
     pub(crate) dialer: Dialer,
     pub(crate) credentials: Credentials,
-    #[cfg(feature = "oauth")]
-    pub(crate) tokens: Option<std::sync::Arc<vltava_web::TokenClient>>,
     tls: Option<ClientTls>,
     /// Whether passwords and tokens may go over connections that are not encrypted.
     is_network_trusted: bool,
@@ -105,7 +104,7 @@ impl Security {
     /// # Errors
     /// When neither TLS nor [`Self::trusted_network`] is set, or the name or the password can't be sent.
     pub fn with_password(self, user: &str, password: &str) -> Result<Self, SecurityError> {
-        self.with(Credentials::password(user, password)?)
+        self.with(Credentials::password(user, password, None)?)
     }
 
     /// Authenticates with a fixed OAuth token. A client that outlives its token should read it from a file instead:
@@ -123,12 +122,7 @@ impl Security {
                            that the network can be trusted (SASL_PLAINTEXT)";
             return Err(SecurityError::Unusable(message.into()));
         }
-        Ok(Self {
-            credentials,
-            #[cfg(feature = "oauth")]
-            tokens: None,
-            ..self
-        })
+        Ok(Self { credentials, ..self })
     }
 
     /// Parses the text of a file as Kafka's tools take it with `--command-config`. Relative paths are
@@ -151,6 +145,20 @@ impl Security {
     /// # Errors
     /// When a property's value or a file that it names is invalid.
     pub fn from_properties(text: &str, base: &Path) -> Result<Self, SecurityError> {
+        Self::parse(text, base, None)
+    }
+
+    /// As [`Self::from_properties`] for the text of `file`. The client reads the password from that file again, so that it
+    /// follows a rotation without a restart.
+    ///
+    /// # Errors
+    /// When a property's value or a file that it names is invalid.
+    pub fn from_properties_file(text: &str, file: &Path) -> Result<Self, SecurityError> {
+        // A pipe can be read only once.
+        Self::parse(text, file.parent().unwrap_or(Path::new("")), Some(file).filter(|file| file.is_file()))
+    }
+
+    fn parse(text: &str, base: &Path, file: Option<&Path>) -> Result<Self, SecurityError> {
         let settings = vltava_client_config::read_security(text, base).map_err(invalid_property)?;
         let security = match settings.tls {
             Some(options) => Self::tls_with_stores(options)?,
@@ -158,14 +166,16 @@ impl Security {
             None => Self::default(),
         };
         match settings.sasl {
-            Some(Sasl::Password { user, password, .. }) => security.with_password(&user, &password),
+            Some(Sasl::Password { user, password, .. }) => {
+                security.with(Credentials::password(&user, &password, file.map(Path::to_owned))?)
+            }
             // Vltava's brokers have no use for SASL extensions.
             Some(Sasl::Token { source: TokenSource::File(file), .. }) => {
                 security.with(Credentials::token_file(file)?)
             }
             #[cfg(feature = "oauth")]
             Some(Sasl::Token { source: TokenSource::Provider(client), .. }) => {
-                Ok(Self { tokens: Some(vltava_web::TokenClient::new(*client)), ..security })
+                security.with(Credentials::from_provider(vltava_web::TokenClient::new(*client)))
             }
             #[cfg(not(feature = "oauth"))]
             Some(Sasl::Token { .. }) => Err(SecurityError::Unusable(
@@ -178,7 +188,7 @@ impl Security {
         }
     }
 
-    /// Reloads the keys, certificates and tokens whose files have changed, for new connections and calls.
+    /// Reloads the keys, certificates, tokens and passwords whose files have changed, for new connections and calls.
     /// Blocks. Clients do this automatically.
     ///
     /// # Errors
@@ -196,8 +206,8 @@ impl Security {
     /// When the provider cannot be reached, or refuses the client.
     #[cfg(feature = "oauth")]
     pub async fn log_in(&self) -> Result<(), vltava_web::TokenRequestError> {
-        let Some(tokens) = &self.tokens else { return Ok(()) };
-        tokens.token().await.map(drop)
+        let Some(provider) = self.credentials.provider() else { return Ok(()) };
+        provider.token().await.map(drop)
     }
 
     /// For the command line, which routes connections itself.
@@ -211,6 +221,14 @@ impl Security {
     #[must_use]
     pub fn with_dialer(self, dialer: Dialer) -> Self {
         Self { dialer, ..self }
+    }
+
+    /// For a node's console, whose calls with a login then count as coming from its user's address.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_browser_at(mut self, host: std::net::IpAddr) -> Self {
+        self.credentials.browser_host = Some(host);
+        self
     }
 
     /// Whether there is anything that [`Self::refresh`] would read.

@@ -1,7 +1,7 @@
 //! Checks shared by all changes of ACLs, users and quotas.
 
 use vltava_metadata::error::RecordError;
-use vltava_model::ErrorCode;
+use vltava_model::{ErrorCode, Level};
 
 use super::Refusal;
 
@@ -13,6 +13,14 @@ const NAME_MAX_BYTES: usize = 1_024;
 pub(super) fn check_names<'a>(names: impl IntoIterator<Item = &'a str>) -> Result<(), Refusal> {
     if names.into_iter().any(|name| name.len() > NAME_MAX_BYTES) {
         return Err(invalid(format!("a name has more than {NAME_MAX_BYTES} bytes")));
+    }
+    Ok(())
+}
+
+/// Refuses `what` while nodes of the previous release may be running.
+pub(super) fn require_level(level: Level, needed: Level, what: &str) -> Result<(), Refusal> {
+    if level < needed {
+        return Err(invalid(format!("{what} needs a finalized upgrade: run `vltava upgrade finalize`")));
     }
     Ok(())
 }

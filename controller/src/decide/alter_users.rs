@@ -3,22 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rand::RngExt;
-use vltava_metadata::access::{credential_from_proto, mechanism_from_proto};
-use vltava_metadata::record;
-use vltava_model::ErrorCode;
-use vltava_model::access::{ScramCredential, ScramMechanism};
-use vltava_proto::v1::{
-    AlterUsersRequest, AlterUsersResponse, MetadataRecord, ScramRecord, ScramRemovedRecord, UserResult,
-};
+use vltava_metadata::access::{credential_from_proto, mechanism_from_proto, old_password_to_proto};
+use vltava_metadata::{AccessImage, record};
+use vltava_model::access::{OldPassword, ScramCredential, ScramMechanism};
+use vltava_model::{ErrorCode, Level};
+use vltava_proto::v1::{AlterUsersRequest, AlterUsersResponse, MetadataRecord, ScramRecord, UserResult};
 use vltava_security::principal::Principal;
 use vltava_security::sasl::MAX_NAME;
 use vltava_security::sasl::scram::{ALLOWED_ITERATIONS, MAX_SALT};
 
-use super::access_rules::too_many;
+use super::access_rules::{require_level, too_many};
 use super::{Decision, Refusal, View};
 
 /// How many users a cluster may have: each node keeps all of them.
-const USERS_MAX: usize = vltava_metadata::AccessImage::ENTRIES_MAX;
+const USERS_MAX: usize = AccessImage::ENTRIES_MAX;
 
 /// Sets and deletes passwords; each change succeeds or fails by itself.
 pub fn decide(view: &View, request: &AlterUsersRequest) -> Result<Decision<AlterUsersResponse>, Refusal> {
@@ -28,10 +26,7 @@ pub fn decide(view: &View, request: &AlterUsersRequest) -> Result<Decision<Alter
     let delete = request.delete.iter().map(|change| (&*change.name, change.mechanism));
     set.chain(delete).for_each(|change| *counts.entry(change).or_default() += 1);
     let check_unique = |name: &str, mechanism: i32| match counts.get(&(name, mechanism)) {
-        Some(2..) => Err(Refusal::new(
-            ErrorCode::DuplicateResource,
-            "the request changes this password more than once",
-        )),
+        Some(2..) => Err(changed_twice()),
         _ => Ok(()),
     };
 
@@ -45,7 +40,7 @@ pub fn decide(view: &View, request: &AlterUsersRequest) -> Result<Decision<Alter
     for change in &request.set {
         let name = &*change.name;
         let record = check_unique(name, change.mechanism).and_then(|()| {
-            let credential = check(change)?;
+            let credential = check(&with_old_keys(known, change)?)?;
             if known.credentials(name).is_empty() && !new.contains(name) {
                 if known.user_count() + new.len() >= USERS_MAX {
                     return Err(too_many(USERS_MAX, "users"));
@@ -61,10 +56,19 @@ pub fn decide(view: &View, request: &AlterUsersRequest) -> Result<Decision<Alter
             let mechanism = mechanism(change.mechanism)?;
             match known.credential(&change.name, mechanism) {
                 Some(_) => Ok(record::scram_removed(&change.name, mechanism)),
-                None => Err(missing(change, mechanism)),
+                None => Err(missing(&change.name, mechanism)),
             }
         });
         add_result(&change.name, record);
+    }
+    for name in &request.finish_rotation {
+        let is_changed = |it: &ScramMechanism| counts.contains_key(&(name.as_str(), it.number().into()));
+        let finished = match ScramMechanism::ALL.iter().any(is_changed) {
+            true => Err(changed_twice()),
+            false => finish_rotation(known, name),
+        };
+        let error = finished.map(|finished| records.extend(finished)).err().map(Into::into);
+        results.push(UserResult { name: name.clone(), error });
     }
     let secret = if new.is_empty() { None } else { login_secret(view) };
     let records = secret.into_iter().chain(records).collect();
@@ -73,8 +77,49 @@ pub fn decide(view: &View, request: &AlterUsersRequest) -> Result<Decision<Alter
     Ok(decision)
 }
 
-fn missing(change: &ScramRemovedRecord, mechanism: ScramMechanism) -> Refusal {
-    let what = format!("user {} has no password for {mechanism}", change.name);
+fn changed_twice() -> Refusal {
+    Refusal::new(ErrorCode::DuplicateResource, "the request changes this password more than once")
+}
+
+/// Completes a rotation, whose request leaves the keys of the old password to the controller. A restore has them.
+fn with_old_keys(known: &AccessImage, change: &ScramRecord) -> Result<ScramRecord, Refusal> {
+    let Some(old) = &change.old else { return Ok(change.clone()) };
+    require_level(known.level(), Level::PASSWORD_ROTATION, "keeping an old password")?;
+    if !old.stored_key.is_empty() || !old.server_key.is_empty() {
+        return Ok(change.clone());
+    }
+    let mechanism = mechanism(change.mechanism)?;
+    let stored = known.credential(&change.name, mechanism).ok_or_else(|| missing(&change.name, mechanism))?;
+    if (&stored.salt, stored.iterations) != (&change.salt, change.iterations) {
+        return Err(unacceptable(
+            "a rotation must keep the salt and the iterations of the stored password".into(),
+        ));
+    }
+    let keys = match &stored.old {
+        _ if stored.keys.stored != change.stored_key => stored.keys.clone(),
+        // A repeated request must not turn the new password into the old one.
+        Some(earlier) => earlier.keys.clone(),
+        None => return Err(unacceptable("the new password is the stored one: choose another".into())),
+    };
+    let old = old_password_to_proto(&OldPassword { keys, valid_until_ms: old.valid_until_ms });
+    Ok(ScramRecord { old: Some(old), ..change.clone() })
+}
+
+/// The records that remove a user's old password, if it has one.
+fn finish_rotation(known: &AccessImage, name: &str) -> Result<Vec<MetadataRecord>, Refusal> {
+    let credentials = known.credentials(name);
+    if credentials.is_empty() {
+        return Err(Refusal::new(
+            ErrorCode::ResourceNotFound,
+            format!("there is no user {name} with a password"),
+        ));
+    }
+    let rotated = credentials.iter().filter(|credential| credential.old.is_some());
+    Ok(rotated.map(|it| record::scram(name, &ScramCredential { old: None, ..it.clone() })).collect())
+}
+
+fn missing(name: &str, mechanism: ScramMechanism) -> Refusal {
+    let what = format!("user {name} has no password for {mechanism}");
     Refusal::new(ErrorCode::ResourceNotFound, what)
 }
 

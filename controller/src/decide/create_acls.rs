@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use vltava_metadata::access::acl_from_proto;
 use vltava_metadata::record;
-use vltava_model::access::Acl;
+use vltava_model::Level;
+use vltava_model::access::{Acl, AclHost};
 use vltava_proto::v1::{self, AclResult, CreateAclsRequest, CreateAclsResponse};
 
-use super::access_rules::{check_names, malformed, too_many};
+use super::access_rules::{check_names, invalid, malformed, require_level, too_many};
 use super::{Decision, Refusal, View};
 
 /// How many ACLs a cluster may have: each node keeps all of them, sorted for authorisation.
@@ -22,6 +23,7 @@ pub fn decide(view: &View, request: &CreateAclsRequest) -> Result<Decision<Creat
         if known.contains(&acl) || new.contains(&acl) {
             return Ok(());
         }
+        check_subnet(&acl.host, view.image.level())?;
         if known.acl_count() + new.len() >= ACLS_MAX {
             return Err(too_many(ACLS_MAX, "ACLs: replace several with a prefixed or wildcard ACL"));
         }
@@ -44,4 +46,15 @@ pub fn decide(view: &View, request: &CreateAclsRequest) -> Result<Decision<Creat
 fn check(acl: &v1::Acl) -> Result<Acl, Refusal> {
     check_names([&*acl.name, &*acl.principal, &*acl.host])?;
     acl_from_proto(acl).map_err(malformed)
+}
+
+fn check_subnet(host: &str, level: Level) -> Result<(), Refusal> {
+    if !AclHost::is_subnet(host) {
+        return Ok(());
+    }
+    if AclHost::parse(host).is_none() {
+        let advice = "write an IP address and a prefix length, such as 10.0.0.0/8 or 2001:db8::/32";
+        return Err(invalid(format!("the host {host:?} is not a valid subnet: {advice}")));
+    }
+    require_level(level, Level::ACL_SUBNETS, "an ACL for a subnet")
 }

@@ -8,7 +8,8 @@ use vltava_access::grpc::caller_of;
 use vltava_access::{Caller, Resource};
 use vltava_metadata::AccessImage;
 use vltava_metadata::access::{
-    acl_to_proto, filter_from_proto, operation_from_proto, quota_to_proto, resource_from_proto,
+    acl_to_proto, describe_users, filter_from_proto, operation_from_proto, quota_to_proto,
+    resource_from_proto,
 };
 use vltava_model::access::{AclFilter, ResourceType, acl};
 use vltava_model::{ErrorCode, Refusal};
@@ -95,7 +96,9 @@ impl Access for AccessService {
         request: Request<DescribeUsersRequest>,
     ) -> Result<Response<DescribeUsersResponse>, Status> {
         admit(&request, Operation::Describe)?;
-        Ok(Response::new(DescribeUsersResponse { users: users(&*self.image()?, request.into_inner().names) }))
+        Ok(Response::new(DescribeUsersResponse {
+            users: describe_users(&*self.image()?, request.into_inner().names),
+        }))
     }
 
     async fn alter_users(
@@ -153,21 +156,4 @@ fn explain(caller: &Caller, request: &CheckAccessRequest) -> Result<CheckAccessR
         acl: explained.acl.as_ref().map(acl_to_proto),
         caller: String::new(),
     })
-}
-
-/// The users with these names, or all, by name.
-fn users(image: &AccessImage, mut names: Vec<String>) -> Vec<User> {
-    if names.is_empty() {
-        names = image.users().map(|(name, _)| name.to_owned()).collect();
-    }
-    names.sort_unstable();
-    names.dedup();
-    let user = |name: String| {
-        let credentials = image.credentials(&name).iter();
-        let credentials: Vec<_> = credentials
-            .map(|it| UserCredential { mechanism: it.mechanism.number().into(), iterations: it.iterations })
-            .collect();
-        (!credentials.is_empty()).then_some(User { name, credentials })
-    };
-    names.into_iter().filter_map(user).collect()
 }

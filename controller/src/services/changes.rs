@@ -93,8 +93,12 @@ impl ChangeCollector {
             Record::Config(config) => self.add_config(image, config),
             Record::Acl(acl) => self.add_acl(acl, "added"),
             Record::AclRemoved(acl) => self.add_acl(acl, "removed"),
-            Record::Scram(v1::ScramRecord { name, mechanism, .. }) => {
-                self.push(format!("user {name}"), format!("password set for {}", mechanism_name(*mechanism)));
+            Record::Scram(v1::ScramRecord { name, mechanism, old, .. }) => {
+                let change = if old.is_some() { "rotated" } else { "set" };
+                self.push(
+                    format!("user {name}"),
+                    format!("password {change} for {}", mechanism_name(*mechanism)),
+                );
             }
             Record::ScramRemoved(v1::ScramRemovedRecord { name, mechanism }) => {
                 self.push(

@@ -20,7 +20,6 @@ use vltava_security::principal::Principal;
 use vltava_security::quotas::Windows;
 use vltava_security::sasl::scram::{self, ScramCredentialError};
 use vltava_security::sasl::{MalformedMessage, Mechanism};
-use vltava_transport::ClientAuth;
 
 use super::certificates::{CertificateError, Certificates, UnreachableListener};
 use super::issuers::Issuers;
@@ -82,9 +81,7 @@ impl Security {
         let certificates = Certificates::open(&security)?;
         // Kafka accepts such clients, and a node that refuses them all must not report that it has replaced Kafka.
         for (name, listener) in security.listeners.iter().filter(|_| config.is_translated) {
-            let needs_certificate =
-                listener.tls.as_ref().is_some_and(|tls| tls.client_auth == ClientAuth::Required);
-            if needs_certificate && certificates.has_version_1(name) {
+            if listener.needs_certificate() && certificates.has_version_1(name) {
                 return Err(SecurityError::Version1(name.clone()));
             }
         }
@@ -109,7 +106,7 @@ impl Security {
                 acceptor.warnings(&address.host).iter().map(|warning| format!("GSSAPI on {name}: {warning}")),
             );
         }
-        let issuers = Issuers::new(&security)?;
+        let issuers = Issuers::new(&security, certificates.subject().as_deref())?;
         warnings.extend(issuers.warnings(&security).map_err(SecurityError::ProviderTruststore)?);
         let first_user = security.first_user.as_ref().filter(|_| config.roles.controller());
         let users = security
@@ -140,6 +137,7 @@ impl Security {
         ListenerAccess {
             listener: name.as_str().into(),
             mechanisms: listener.map(|listener| listener.mechanisms.clone()).unwrap_or_default(),
+            needs_certificate: listener.is_some_and(|listener| listener.needs_certificate()),
             users: self.users.get(name).cloned().unwrap_or_default(),
             kerberos: self.acceptors.get(name).cloned(),
             issuer: self.issuers.of(name),
@@ -204,7 +202,7 @@ async fn authorise_metrics(
     let principal = match (authorization, &peer.certificate) {
         (Some(authorization), _) => {
             let user = log_in(listener_access, host, authorization).await?;
-            groups = user.claims.map(TokenGroups::new);
+            groups = TokenGroups::of(&user.proof);
             Principal::user(&user.name)
         }
         (None, Some(subject)) => {
@@ -221,7 +219,6 @@ async fn authorise_metrics(
         connection: Caller::next_connection(),
         used_until: 0,
         open_connection: None,
-        expires: None,
         session: None,
         access: listener_access.access.clone(),
     };

@@ -38,7 +38,7 @@ fn start() -> SignOn {
     let workloads = IdentityProvider::start(&cluster, "workloads");
     let config = format!(
         "{}\nsasl.enabled.mechanisms = 'OAUTHBEARER'\n{}{}listener.name.kafka.sasl.oauthbearer.principal.prefix = 'k8s:'",
-        cluster.certify(),
+        cluster.certify().replace("User:CN=admin", "User:CN=admin;User:root"),
         people.node_config(""),
         workloads.node_config("listener.name.kafka.")
     );
@@ -80,10 +80,10 @@ fn acls_of_groups_apply_only_with_a_claim_and_also_at_the_controller() {
     run_as(cluster, &alice, "users list").ok();
 
     // The other issuer's super user and staff are not ours. A mirror's client uses the Kafka listener.
-    let source = workloads.login(cluster, "CN=admin", "staff");
+    let source = workloads.login(cluster, "root", "staff");
     let check = || run(cluster, &format!("mirror check {} --output json", source.display())).out;
     assert!(check().contains("no_topics"), "{}", check());
-    logs(cluster, 1, &["k8s:CN=admin"]);
+    logs(cluster, 1, &["k8s:root"]);
     run(cluster, "acls add --allow Group:k8s:staff --operation all --topic *").ok();
     assert!(!check().contains("no_topics"), "{}", check());
 
@@ -96,7 +96,7 @@ fn acls_of_groups_apply_only_with_a_claim_and_also_at_the_controller() {
 #[test]
 fn an_outage_of_the_provider_is_never_the_clients_mistake() {
     let SignOn { cluster, people, .. } = &mut start();
-    let admin = || bearer(&people.realm.token(json!({ "sub": "CN=admin" })));
+    let admin = || bearer(&people.realm.token(json!({ "sub": "root" })));
     let old = admin();
     let stored = cluster.eventually("the keys to be stored", || {
         let files = std::fs::read_dir(&cluster.log_dirs(1)[0]).unwrap().map(|entry| entry.unwrap().path());
@@ -156,17 +156,17 @@ fn the_console_protects_changes_across_a_refresh_of_the_token() {
             r#"{"name":"orders","replication_factor":1}"#,
         )
     };
-    let own = secret_of("CN=admin");
+    let own = secret_of("root");
     let other = secret_of("bob");
     for response in [
-        change("CN=admin", "", "same-origin"),
-        change("CN=admin", &other, "same-origin"),
-        change("CN=admin", &own, "cross-site"),
+        change("root", "", "same-origin"),
+        change("root", &other, "same-origin"),
+        change("root", &own, "cross-site"),
         change("bob", &other, "same-origin"),
     ] {
         assert!(response.starts_with("HTTP/1.1 403"), "{response}");
     }
-    let response = change("CN=admin", &own, "same-origin");
+    let response = change("root", &own, "same-origin");
     assert!(response.starts_with("HTTP/1.1 200"), "{response}");
     assert_response(cluster, "/api/topics", &login("bob", 0), 200, &[], &["orders"]);
 }
@@ -193,7 +193,7 @@ fn no_method_or_route_accepts_missing_expired_or_foreign_credentials() {
     );
     let grammar = Grammar::new(vltava_proto::DESCRIPTORS);
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        let valid = visitor(Some(people.realm.token(json!({ "sub": "CN=admin" }))), None);
+        let valid = visitor(Some(people.realm.token(json!({ "sub": "root" }))), None);
         assert_eq!(valid.http(node.http, "/api/topics").await, Some(200));
         assert!(
             valid
@@ -203,12 +203,14 @@ fn no_method_or_route_accepts_missing_expired_or_foreign_credentials() {
         );
         for (name, visitor) in [
             ("missing", visitor(None, None)),
-            ("expired", visitor(Some(people.realm.token(json!({ "sub": "CN=admin", "exp": 1 }))), None)),
+            ("expired", visitor(Some(people.realm.token(json!({ "sub": "root", "exp": 1 }))), None)),
+            ("audience", visitor(Some(people.realm.token(json!({ "sub": "root", "aud": "other" }))), None)),
+            ("issuer", visitor(Some(workloads.realm.token(json!({ "sub": "root" }))), None)),
             (
-                "audience",
-                visitor(Some(people.realm.token(json!({ "sub": "CN=admin", "aud": "other" }))), None),
+                "tenant",
+                visitor(Some(people.realm.token(json!({ "sub": "root", "iss": "https://other" }))), None),
             ),
-            ("issuer", visitor(Some(workloads.realm.token(json!({ "sub": "CN=admin" }))), None)),
+            ("subject", visitor(Some(people.realm.token(json!({ "sub": "CN=admin" }))), None)),
             ("certificate", visitor(None, Some(&people.directory))),
         ] {
             let connects = name != "certificate";

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use prost::Message;
 use serde::Serialize;
 use vltava_client::Admin;
+use vltava_model::access::AclHost;
 use vltava_model::configs::table::SELF_HEALING_MODE;
 use vltava_proto::v1::{
     Acl, AclFilter, AlterConfigsRequest, AlterUsersRequest, Catalog, ConfigResource, ConfigSource,
@@ -77,7 +78,8 @@ impl Missing {
                 .retry(async || admin.describe_acls(AclFilter::default()).await)
                 .await
                 .map_err(failed("acls"))?;
-            missing.acls = lacking(&catalog.acls, &present, Message::encode_to_vec);
+            let saved = Vec::from_iter(catalog.acls.iter().map(restorable));
+            missing.acls = lacking(&saved, &present, Message::encode_to_vec);
         }
         if is_wanted(Part::Quotas) && !catalog.quotas.is_empty() {
             let present =
@@ -130,7 +132,7 @@ impl Missing {
         for set in self.credentials.chunks(ITEMS_PER_REQUEST) {
             let alter = async || {
                 let results =
-                    admin.alter_users(AlterUsersRequest { set: set.to_vec(), delete: Vec::new() }).await?;
+                    admin.alter_users(AlterUsersRequest { set: set.to_vec(), ..Default::default() }).await?;
                 results.into_iter().try_for_each(|result| BackupError::check(result.error))
             };
             job.retry(alter).await.map_err(failed("users"))?;
@@ -152,6 +154,16 @@ impl Missing {
         }
         Ok(())
     }
+}
+
+/// Release 0.6.0 stored malformed subnets, which are refused now. Such an ACL matches nobody, but closes its resource
+/// under `allow.everyone.if.no.acl.found`, so it is restored with a host that has the same effect.
+fn restorable(acl: &Acl) -> Acl {
+    let host = match AclHost::parse(&acl.host) {
+        Some(_) => acl.host.clone(),
+        None => acl.host.replace('/', "%2F"),
+    };
+    Acl { host, ..acl.clone() }
 }
 
 async fn missing_configs(
@@ -187,4 +199,19 @@ async fn missing_configs(
         Ok((target, set))
     });
     Ok(missing.await?.into_iter().filter(|(_, set)| !set.is_empty()).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_malformed_subnet_is_restored_with_another_host() {
+        let host = |host: &str| restorable(&Acl { host: host.into(), ..Acl::default() }).host;
+        for kept in ["*", "10.0.0.0/8", "a.example"] {
+            assert_eq!(host(kept), kept);
+        }
+        let replaced = host("10.0.0.0/33");
+        assert!(!AclHost::is_subnet(&replaced) && AclHost::parse(&replaced).is_none(), "{replaced}");
+    }
 }

@@ -1,7 +1,6 @@
 //! Access control lists, users and quotas in types of the model. Descriptions come from this broker's
 //! metadata; changes go through [`admin`] to the active controller.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -109,26 +108,11 @@ pub fn explain(
 pub fn describe_users(
     state: &BrokerState,
     caller: &Caller,
-    names: Option<Vec<String>>,
+    names: Vec<String>,
     freshness: Freshness,
-) -> Result<BTreeMap<String, Vec<(ScramMechanism, u32)>>, Refusal> {
+) -> Result<Vec<v1::User>, Refusal> {
     authorise(caller, Operation::Describe, &Resource::Cluster)?;
-    let image = metadata(state, freshness)?;
-    let mut users: BTreeMap<String, Vec<_>> = BTreeMap::new();
-    let mut add = |name: &str, credential: &ScramCredential| {
-        users.entry(name.to_owned()).or_default().push((credential.mechanism, credential.iterations));
-    };
-    match names {
-        None => image.access().users().for_each(|(name, credential)| add(name, credential)),
-        Some(mut names) => {
-            names.sort_unstable();
-            names.dedup();
-            for name in names {
-                image.access().credentials(&name).iter().for_each(|credential| add(&name, credential));
-            }
-        }
-    }
-    Ok(users)
+    Ok(vltava_metadata::access::describe_users(metadata(state, freshness)?.access(), names))
 }
 
 /// Sets and deletes passwords: one result for each change, with the user's name, in order and deletions last.
@@ -144,6 +128,7 @@ pub async fn alter_users(
     let request = v1::AlterUsersRequest {
         set: set.iter().map(|(name, credential)| credential_to_proto(name, credential)).collect(),
         delete: delete.into_iter().map(removed_credential).collect(),
+        finish_rotation: Vec::new(),
     };
     let altered = admin::alter_users(state, caller, request).await?;
     Ok(altered.results.into_iter().map(|result| (result.name, outcome(result.error))).collect())
@@ -197,7 +182,7 @@ mod tests {
         let state = testing::state(&MemoryStorage::new());
         let node = Caller::node();
         let users = |freshness| {
-            let users = describe_users(&state, &node, None, freshness);
+            let users = describe_users(&state, &node, Vec::new(), freshness);
             users.map(|users| users.len()).map_err(|refusal| refusal.code)
         };
         let unavailable = Err(ErrorCode::BrokerNotAvailable);

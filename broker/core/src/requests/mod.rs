@@ -47,4 +47,4 @@ mod unread;
 pub mod validation;
 
 pub use target::TopicRef;
-pub use vltava_access::{Caller, Operation, Resource, authorise, authorise_any_topic, may};
+pub use vltava_access::{Caller, Operation, Resource, SessionEnd, authorise, authorise_any_topic, may};

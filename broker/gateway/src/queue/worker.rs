@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tonic::{Status, Streaming};
 use vltava_broker_core::configs;
 use vltava_broker_core::request_memory::StreamMemory;
-use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, target};
+use vltava_broker_core::requests::{Caller, Operation, Resource, SessionEnd, authorise, target};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_grpc::caller;
 use vltava_broker_grpc::plain::memory_size;
@@ -129,12 +129,13 @@ impl Worker {
         let caller = self.caller.clone();
         let ended = tokio::select! {
             ended = self.serve(inbound) => ended,
-            status = login::end_as_unavailable(&caller) => Err(status),
+            end = caller.wait_for_session_end() => Err(login::gateway_status_of(end)),
         };
-        // The attempts of its jobs do not count if the broker has ended the stream.
+        // The attempts of its jobs do not count if the broker has ended the stream. They do after an expiry, or a job that
+        // outlasts every token would run for ever.
         let is_orderly = matches!(ended, Ok(true))
             || self.state.is_stopping.load(Ordering::Acquire)
-            || login::check(&caller).is_err();
+            || caller.session_end() == Some(SessionEnd::UserDeleted);
         // After a timeout the worker finds results missing.
         let _ = tokio::time::timeout(END_TIMEOUT, self.end(is_orderly)).await;
         if let Err(status) = ended {

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tonic::{Status, Streaming};
 use vltava_broker_core::configs;
 use vltava_broker_core::request_memory::{ResponsePermit, StreamMemory};
-use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
+use vltava_broker_core::requests::{Caller, Operation, Resource, SessionEnd, authorise, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_queues::queues::Queues;
 use vltava_broker_queues::queues::delivery::Delivery;
@@ -154,10 +154,12 @@ impl MemberStream {
         };
         tokio::select! {
             result = async { tokio::try_join!(serve, self.confirm(unconfirmed)) } => result.map(drop),
-            status = login::end(&self.caller) => {
-                // The records are not to blame, so their attempts do not count.
-                self.session.take_back();
-                Err(status)
+            end = self.caller.wait_for_session_end() => {
+                // After an expiry the attempts count, or a record that outlasts every token would come for ever.
+                if end == SessionEnd::UserDeleted {
+                    self.session.take_back();
+                }
+                Err(login::status_of(end))
             }
         }
     }

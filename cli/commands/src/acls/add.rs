@@ -64,7 +64,7 @@ pub struct AddArgs {
     #[arg(long)]
     prefixed: bool,
 
-    /// Apply only to clients at this IP address
+    /// Apply only to clients at this IP address, or in this subnet, such as 10.0.0.0/8
     #[arg(long, value_name = "ADDRESS", default_value = ANY, value_parser = flags::host)]
     host: String,
 }

@@ -49,7 +49,7 @@ pub struct CanIArgs {
     cluster: bool,
 
     /// IP address of the client
-    #[arg(long, value_name = "ADDRESS", value_parser = flags::host)]
+    #[arg(long, value_name = "ADDRESS", value_parser = flags::address)]
     host: Option<String>,
 }
 

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use vltava_metadata::access::canonical_host;
+use vltava_model::access::AclHost;
 use vltava_model::access::acl::CLUSTER;
 use vltava_model::access::acl::GROUP_PREFIX;
 use vltava_model::access::{AclOperation, ResourceType};
@@ -60,9 +61,16 @@ pub fn operation(text: &str) -> Result<AclOperation, String> {
     })
 }
 
+/// The host of a new ACL.
 pub fn host(text: &str) -> Result<String, String> {
-    let host = canonical_host(text).ok_or_else(|| format!("`{text}` is not an IP address or '*'"))?;
-    Ok(host.to_string())
+    AclHost::parse(text)
+        .ok_or_else(|| format!("`{text}` is not an IP address, a subnet such as 10.0.0.0/8, or '*'"))?;
+    Ok(canonical_host(text).as_deref().unwrap_or(text).to_owned())
+}
+
+/// The address of a client.
+pub fn address(text: &str) -> Result<String, String> {
+    Ok(canonical_host(text).ok_or_else(|| format!("`{text}` is not an IP address or '*'"))?.to_string())
 }
 
 #[cfg(test)]
@@ -84,6 +92,8 @@ mod tests {
         assert_eq!(operation("describe-configs"), Ok(AclOperation::DescribeConfigs));
         assert!(operation("reed").unwrap_err().contains("Read, Write"));
         assert_eq!(host("0:0:0:0:0:0:0:1").as_deref(), Ok("::1"));
+        assert_eq!(host("10.0.0.0/8").as_deref(), Ok("10.0.0.0/8"));
+        assert!(host("10.0.0.0/33").is_err() && address("10.0.0.0/8").is_err());
         assert!(host("a.example").unwrap_err().contains("IP address"));
     }
 }

@@ -50,8 +50,8 @@ pub struct RemoveArgs {
     #[arg(long)]
     prefixed: bool,
 
-    /// Match only ACLs for this IP address
-    #[arg(long, value_name = "ADDRESS", value_parser = flags::host)]
+    /// Match only ACLs with this host, as `vltava acls list` shows it
+    #[arg(long, value_name = "ADDRESS")]
     host: Option<String>,
 
     /// Show what would be removed without removing it

@@ -191,7 +191,7 @@ async fn apply(admin: &Admin, step: Step) -> CliResult {
             first_error(results.into_iter().map(|result| result.error))
         }
         Step::SetUsers(set) => {
-            let results = admin.alter_users(AlterUsersRequest { set, delete: Vec::new() }).await?;
+            let results = admin.alter_users(AlterUsersRequest { set, ..Default::default() }).await?;
             first_error(results.into_iter().map(|result| result.error))
         }
     }

@@ -13,7 +13,7 @@ use vltava_security::sasl::scram;
 use zeroize::Zeroizing;
 
 use super::password;
-use crate::client::{self, FirstError};
+use crate::client;
 use crate::context::Context;
 use crate::exit::{CliError, CliResult, Failure};
 use crate::output;
@@ -50,7 +50,7 @@ pub struct CreateArgs {
     #[arg(long, value_name = "N", default_value_t = scram::ITERATIONS, value_parser = iterations())]
     iterations: u32,
 
-    /// Change an existing user's password; open connections stay authenticated
+    /// Change an existing user's password, and revoke the old one at once; `users rotate` keeps it valid for some time
     #[arg(long)]
     replace: bool,
 
@@ -81,7 +81,7 @@ struct CreateReport {
     iterations: u32,
     /// Whether the user existed already.
     replaced: bool,
-    /// Connections and streams that logged in with an earlier password, and stay open. Absent if not all
+    /// Connections and streams that logged in with an earlier password, and soon close. Absent if not all
     /// brokers said.
     #[serde(skip_serializing_if = "Option::is_none")]
     open_connections: Option<u64>,
@@ -93,15 +93,8 @@ struct CreateReport {
 impl CreateArgs {
     /// Reads or generates the password, and derives its keys, which takes some milliseconds.
     pub fn with_password(mut self) -> CliResult<Self> {
-        let password = match &self.password_file {
-            _ if self.generate => password::generate(),
-            Some(file) => password::from_file(file)?,
-            None => password::ask(&self.name)?,
-        };
+        let password = password::obtain(&self.name, self.password_file.as_deref(), self.generate)?;
         self.keys = self.keys_of(&password)?;
-        if let Some(warning) = password::whitespace_warning(&password) {
-            eprintln!("vltava: warning: {warning}");
-        }
         self.generated = self.generate.then_some(password);
         Ok(self)
     }
@@ -126,7 +119,7 @@ impl CreateArgs {
         let old = known.iter().flat_map(|user| &user.credentials).filter(|old| is_old(old.mechanism));
         let delete =
             old.map(|old| ScramRemovedRecord { name: self.name.clone(), mechanism: old.mechanism }).collect();
-        AlterUsersRequest { set, delete }
+        AlterUsersRequest { set, delete, finish_rotation: Vec::new() }
     }
 }
 
@@ -134,17 +127,15 @@ pub async fn run(args: CreateArgs, context: &Context) -> CliResult {
     let admin = client::admin(context)?;
     let known = admin.describe_users(vec![args.name.clone()]).await?;
     if !known.is_empty() && !args.replace {
-        let message =
-            format!("user {} already exists: use --replace to change its password", one_line(&args.name));
+        let message = format!(
+            "user {} already exists: use `vltava users rotate` or --replace to change its password",
+            one_line(&args.name)
+        );
         return Err(CliError::new(Failure::Exists, message));
     }
     // Counted before the change, when none can have the new password.
     let open_connections = if known.is_empty() { None } else { count_logins(&admin, &args.name).await };
-    let mut errors = FirstError::default();
-    for result in admin.alter_users(args.request(&known)).await? {
-        result.error.iter().for_each(|error| errors.add(client::resource_error(error)));
-    }
-    errors.into_result()?;
+    super::alter(&admin, args.request(&known)).await?;
     let view = CreateReport {
         mechanisms: args.mechanisms().iter().map(|mechanism| mechanism.name()).collect(),
         iterations: args.iterations,
@@ -165,27 +156,19 @@ async fn count_logins(admin: &Admin, user: &str) -> Option<u64> {
 
 fn table(view: &CreateReport) -> String {
     let user = one_line(&view.user);
+    let closing = match view.open_connections {
+        Some(0) => String::new(),
+        Some(1) => " 1 open connection still uses it, and closes within a minute.".to_owned(),
+        Some(count) => format!(" {count} open connections still use it, and close within a minute."),
+        None => " Open connections that use it close within a minute.".to_owned(),
+    };
     let done = match view.replaced {
-        true if view.open_connections == Some(0) => {
-            format!("User {user} has another password. No connection uses the old one.")
-        }
-        true => {
-            let open = match view.open_connections {
-                Some(1) => "1 connection still uses the old one".to_owned(),
-                Some(count) => format!("{count} connections still use the old one"),
-                None => "Connections may still use the old one".to_owned(),
-            };
-            format!(
-                "User {user} has another password. {open}: they stay open until they reauthenticate (connections.max.reauth.ms). \
-                 To end them at once, delete the user, and then create it again."
-            )
-        }
+        true => format!(
+            "User {user} has another password. The old one is refused for each new login and gRPC call.{closing}"
+        ),
         false => format!("Created user {user}."),
     };
-    match &view.password {
-        Some(password) => format!("{done}\nPassword: {}\nIt is not shown again.\n", password),
-        None => format!("{done}\n"),
-    }
+    password::with_generated(&done, view.password.as_deref())
 }
 
 #[cfg(test)]
@@ -226,9 +209,11 @@ mod tests {
     #[test]
     fn a_replaced_password_is_deleted_for_all_mechanisms() {
         let args = parse(&["--generate", "--mechanism", "scram-sha-512", "--iterations", "8192"]).unwrap();
-        let credentials = ScramMechanism::ALL
-            .iter()
-            .map(|mechanism| UserCredential { mechanism: mechanism.number().into(), iterations: 4096 });
+        let credentials = ScramMechanism::ALL.iter().map(|mechanism| UserCredential {
+            mechanism: mechanism.number().into(),
+            iterations: 4096,
+            ..Default::default()
+        });
         let known = User { name: "alice".into(), credentials: credentials.collect() };
         let request = args.request(&[known]);
         let set: Vec<_> = request.set.iter().map(|record| (record.mechanism, record.iterations)).collect();

@@ -44,7 +44,7 @@ pub async fn run(args: DeleteArgs, context: &Context) -> CliResult {
         let removed = |mechanism| ScramRemovedRecord { name: user.name.clone(), mechanism };
         user.credentials.iter().map(move |credential| removed(credential.mechanism))
     });
-    let request = AlterUsersRequest { set: Vec::new(), delete: delete.collect() };
+    let request = AlterUsersRequest { delete: delete.collect(), ..AlterUsersRequest::default() };
     let mut deleted: BTreeSet<String> = known.iter().map(|user| user.name.clone()).collect();
     if !deleted.is_empty() {
         for result in admin.alter_users(request).await? {

@@ -1,4 +1,4 @@
-//! Reads or generates the password of a new user.
+//! Reads or generates a new password.
 
 use std::io::{self, BufRead, IsTerminal, Read};
 use std::path::Path;
@@ -15,11 +15,32 @@ use crate::files;
 /// Characters of a generated password, which has 142 bits.
 const LENGTH: usize = 24;
 
-pub fn generate() -> Zeroizing<String> {
+/// Generates the password, reads it from a file, or asks for it.
+pub fn obtain(user: &str, file: Option<&Path>, is_generated: bool) -> CliResult<Zeroizing<String>> {
+    let password = match file {
+        _ if is_generated => generate(),
+        Some(file) => from_file(file)?,
+        None => ask(user)?,
+    };
+    if let Some(warning) = whitespace_warning(&password) {
+        eprintln!("vltava: warning: {warning}");
+    }
+    Ok(password)
+}
+
+/// A command's result, followed by the password if it was generated.
+pub fn with_generated(result: &str, password: Option<&str>) -> String {
+    match password {
+        Some(password) => format!("{result}\nPassword: {password}\nIt is not shown again.\n"),
+        None => format!("{result}\n"),
+    }
+}
+
+fn generate() -> Zeroizing<String> {
     Zeroizing::new(Alphanumeric.sample_string(&mut rand::rng(), LENGTH))
 }
 
-pub fn from_file(path: &Path) -> CliResult<Zeroizing<String>> {
+fn from_file(path: &Path) -> CliResult<Zeroizing<String>> {
     let text = Zeroizing::new(files::read(path)?);
     let password = first_line(&text).trim_end_matches('\r');
     match text.lines().skip(1).all(|line| line.trim().is_empty()) {
@@ -29,7 +50,7 @@ pub fn from_file(path: &Path) -> CliResult<Zeroizing<String>> {
 }
 
 /// Surrounding whitespace is kept, because it may be intended.
-pub fn whitespace_warning(password: &str) -> Option<&'static str> {
+fn whitespace_warning(password: &str) -> Option<&'static str> {
     (password.trim() != password).then_some(
         "the password begins or ends with whitespace, which clients must send too; if that is a mistake, remove it \
          and set the password again",
@@ -37,7 +58,7 @@ pub fn whitespace_warning(password: &str) -> Option<&'static str> {
 }
 
 /// Asks on a terminal without echo; else reads the first line of standard input.
-pub fn ask(user: &str) -> CliResult<Zeroizing<String>> {
+fn ask(user: &str) -> CliResult<Zeroizing<String>> {
     let failed = |error| CliError::failed(format!("the password cannot be read: {error}"));
     if !io::stdin().is_terminal() {
         return read_line(io::stdin().lock()).map_err(failed);

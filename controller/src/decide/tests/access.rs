@@ -3,7 +3,7 @@
 use vltava_metadata::access::{acl_to_proto, credential_to_proto, filter_to_proto};
 use vltava_model::access::{
     Acl, AclFilter, AclOperation, PatternFilter, PatternType, Permission, QuotaEntity, QuotaKey,
-    ResourceType, ScramCredential, ScramMechanism,
+    ResourceType, ScramCredential, ScramKeys, ScramMechanism,
 };
 use vltava_model::{ErrorCode, Level};
 use vltava_proto::v1::{
@@ -147,7 +147,13 @@ fn password(name: &str, mechanism: ScramMechanism) -> ScramRecord {
     let server_key = key.clone();
     credential_to_proto(
         name,
-        &ScramCredential { mechanism, salt, iterations: 4096, stored_key: key, server_key },
+        &ScramCredential {
+            mechanism,
+            salt,
+            iterations: 4096,
+            keys: ScramKeys { stored: key, server: server_key },
+            old: None,
+        },
     )
 }
 
@@ -156,7 +162,8 @@ fn removal(name: &str, mechanism: ScramMechanism) -> ScramRemovedRecord {
 }
 
 fn alter(cluster: &mut Cluster, set: &[ScramRecord], delete: &[ScramRemovedRecord]) -> Vec<String> {
-    let request = AlterUsersRequest { set: set.to_vec(), delete: delete.to_vec() };
+    let request =
+        AlterUsersRequest { set: set.to_vec(), delete: delete.to_vec(), finish_rotation: Vec::new() };
     let decision = alter_users::decide(&cluster.view(), &request).unwrap();
     let results = cluster.commit(decision).results;
     results.iter().map(|result| format!("{} {}", result.name, error_of(&result.error))).collect()
@@ -179,6 +186,60 @@ fn passwords_are_set_and_deleted_and_the_first_user_brings_the_login_secret() {
     alter(&mut cluster, &[password("bob", Sha512)], &[]);
     assert_eq!(cluster.image.access().login_secret(), Some(&secret), "it never changes");
     assert_ne!(secret, [0; 32]);
+}
+
+#[test]
+fn a_subnet_must_be_well_formed_and_needs_a_finalized_upgrade() {
+    let hosts = ["10.0.0.0/8", "2001:db8::/32", "10.0.0.0/33", "a.example/8", "a.example"];
+    let acls = hosts.map(|host| acl_to_proto(&Acl { host: host.into(), ..acl("User:alice", "orders") }));
+    let refused = "INVALID_REQUEST";
+    assert_eq!(create(&mut Cluster::at(Level::LOWEST), &acls), [refused, refused, refused, refused, "NONE"]);
+    assert_eq!(
+        create(&mut Cluster::at(Level::ACL_SUBNETS), &acls),
+        ["NONE", "NONE", refused, refused, "NONE"]
+    );
+}
+
+/// A request to rotate alice's password to the one whose stored key is made of this byte.
+fn rotation(key: u8) -> ScramRecord {
+    let old = Some(v1::OldPassword { valid_until_ms: 7, ..v1::OldPassword::default() });
+    ScramRecord { stored_key: vec![key; 32].into(), old, ..password("alice", ScramMechanism::Sha256) }
+}
+
+#[test]
+fn a_rotation_keeps_the_stored_password_as_the_old_one_even_if_it_is_repeated() {
+    let mut cluster = Cluster::at(Level::PASSWORD_ROTATION);
+    let keys = |cluster: &Cluster| {
+        Vec::from_iter(cluster.image.access().credentials("alice")[0].all_keys().map(|it| it.stored[0]))
+    };
+    assert_eq!(alter(&mut cluster, &[rotation(2)], &[]), ["alice RESOURCE_NOT_FOUND"]);
+    alter(&mut cluster, &[password("alice", ScramMechanism::Sha256)], &[]);
+    for wrong in [
+        rotation(1),
+        ScramRecord { salt: "other".into(), ..rotation(2) },
+        ScramRecord { iterations: 8192, ..rotation(2) },
+    ] {
+        assert_eq!(alter(&mut cluster, &[wrong], &[]), ["alice UNACCEPTABLE_CREDENTIAL"]);
+    }
+    for _ in 0..2 {
+        assert_eq!(alter(&mut cluster, &[rotation(2)], &[]), ["alice NONE"]);
+        assert_eq!(keys(&cluster), [2, 1]);
+    }
+
+    let mut restored = Cluster::at(Level::PASSWORD_ROTATION);
+    let saved = credential_to_proto("alice", &cluster.image.access().credentials("alice")[0]);
+    alter(&mut restored, std::slice::from_ref(&saved), &[]);
+    assert_eq!(keys(&restored), [2, 1]);
+    assert_eq!(alter(&mut Cluster::at(Level::LOWEST), &[saved], &[]), ["alice INVALID_REQUEST"]);
+    alter(&mut restored, &[password("alice", ScramMechanism::Sha256)], &[]);
+    assert_eq!(keys(&restored), [1], "any other change revokes the old password");
+
+    let request =
+        AlterUsersRequest { finish_rotation: vec!["alice".into(), "bob".into()], ..Default::default() };
+    let decision = alter_users::decide(&cluster.view(), &request).unwrap();
+    let results = cluster.commit(decision).results;
+    assert_eq!(Vec::from_iter(results.iter().map(|it| error_of(&it.error))), ["NONE", "RESOURCE_NOT_FOUND"]);
+    assert_eq!(keys(&cluster), [2]);
 }
 
 #[test]

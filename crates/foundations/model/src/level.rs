@@ -37,6 +37,10 @@ impl Level {
     pub const RECREATED_TOPIC_EPOCHS: Self = Self(7);
     /// Stored corrections of a wrong clock, which earlier releases do not know.
     pub const CLOCK_CORRECTIONS: Self = Self(7);
+    /// ACLs for subnets, which match nobody in earlier releases.
+    pub const ACL_SUBNETS: Self = Self(7);
+    /// An old password that stays valid beside the new one: earlier releases would refuse it.
+    pub const PASSWORD_ROTATION: Self = Self(7);
 
     /// The highest that this release can read.
     pub const HIGHEST: Self = Self(RELEASES.len() as u32);

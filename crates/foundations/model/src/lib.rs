@@ -40,6 +40,7 @@ pub mod durations;
 pub mod epochs;
 pub mod error;
 pub mod fields;
+pub mod host_header;
 pub mod ids;
 pub mod key_hash;
 pub mod level;

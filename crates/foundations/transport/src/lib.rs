@@ -19,6 +19,7 @@ mod messages;
 mod open_connections;
 mod preface_deadline;
 mod response_guards;
+mod side_messages;
 mod tls;
 mod web;
 
@@ -42,11 +43,16 @@ pub use web::{InvalidWebAddress, WebAddress};
 pub use {
     dial::UNRESOLVED,
     grpc_server::{HEADER_BYTES_MAX, StallHandler, StallVerdict},
+    side_messages::{insert_messages, remove_messages},
     tls::{explain_tls_error, provider as tls_provider, shared_authorities},
     web::{InvalidProxyAddress, ProxyAddress, WebOptions},
 };
 
 use tokio::io::{AsyncRead, AsyncWrite};
+
+/// The gRPC metadata with the IP address of the browser for which a node's console calls.
+#[doc(hidden)]
+pub const BROWSER_HOST: &str = "vltava-browser-host";
 
 /// An ordered stream of bytes in both directions, like a TCP connection.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}

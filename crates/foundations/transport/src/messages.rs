@@ -14,7 +14,7 @@ use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 
 /// The prefix of each message: whether it is compressed (1), and its length (4).
-const PREFIX_BYTES: usize = 5;
+pub(crate) const PREFIX_BYTES: usize = 5;
 
 /// A body that is split at the ends of prefixes and messages.
 #[derive(Debug)]
@@ -27,13 +27,25 @@ pub struct MessageSplitBody<B> {
 
 /// The position of the next byte.
 #[derive(Debug)]
-enum Position {
+pub(crate) enum Position {
     Prefix { prefix: [u8; PREFIX_BYTES], len: usize },
     Message { left: usize },
 }
 
 impl Position {
-    const START: Self = Self::Prefix { prefix: [0; PREFIX_BYTES], len: 0 };
+    pub(crate) const START: Self = Self::Prefix { prefix: [0; PREFIX_BYTES], len: 0 };
+
+    pub(crate) fn is_between_messages(&self) -> bool {
+        matches!(self, Self::Prefix { len: 0, .. })
+    }
+
+    pub(crate) fn skip(&mut self, mut bytes: &[u8]) {
+        while !bytes.is_empty() {
+            let count;
+            (count, *self) = std::mem::replace(self, Self::START).advance(bytes);
+            bytes = &bytes[count..];
+        }
+    }
 
     /// How many of `bytes` belong to the current piece, and the position after them.
     fn advance(self, bytes: &[u8]) -> (usize, Self) {
@@ -69,6 +81,10 @@ impl<B> MessageSplitBody<B> {
             Position::Prefix { .. } => 0,
             Position::Message { left } => left,
         }
+    }
+
+    pub(crate) fn is_between_messages(&self) -> bool {
+        self.position.is_between_messages()
     }
 
     fn piece(&mut self) -> Bytes {

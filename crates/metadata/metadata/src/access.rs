@@ -7,13 +7,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use vltava_model::Level;
 use vltava_model::access::acl::ANY;
 use vltava_model::access::{
-    Acl, AclFilter, AclOperation, PatternFilter, PatternType, Permission, QuotaEntity, QuotaKey,
-    ResourceType, ScramCredential, ScramMechanism,
+    Acl, AclFilter, AclOperation, OldPassword, PatternFilter, PatternType, Permission, QuotaEntity, QuotaKey,
+    ResourceType, ScramCredential, ScramKeys, ScramMechanism,
 };
 use vltava_proto::v1;
 
+use crate::AccessImage;
 use crate::error::RecordError;
 
 /// Reads an enum by its number in Kafka's protocol.
@@ -46,7 +48,7 @@ pub fn mechanism_from_proto(number: i32) -> Result<ScramMechanism, RecordError> 
 }
 
 /// An ACL's host in canonical form: [`ANY`], or an IP address as the standard library writes it. `None` for
-/// anything else.
+/// anything else. A subnet keeps its spelling, because stored ACLs may differ in nothing else.
 pub fn canonical_host(text: &str) -> Option<Arc<str>> {
     match text {
         ANY => Some(ANY.into()),
@@ -70,7 +72,9 @@ pub fn acl_from_proto(acl: &v1::Acl) -> Result<Acl, RecordError> {
         ));
     }
     if acl.host.is_empty() {
-        return Err(RecordError::Malformed("host of an ACL: write an IP address, or * for every host"));
+        return Err(RecordError::Malformed(
+            "host of an ACL: write an IP address, a subnet, or * for every host",
+        ));
     }
     // Clients are known by their addresses: an ACL for a host name matches none of them, as in Kafka.
     let host = canonical_host(&acl.host).unwrap_or_else(|| acl.host.as_str().into());
@@ -150,27 +154,37 @@ pub fn credential_from_proto(record: &v1::ScramRecord) -> Result<(Arc<str>, Scra
         (record.name.is_empty(), "user: it has no name"),
         (record.salt.is_empty(), "password: its salt is empty"),
         (record.iterations == 0, "password: it was never hashed"),
-        (
-            record.stored_key.len() != key_bytes(mechanism),
-            "password: its stored key does not have the length of the hash",
-        ),
-        (
-            record.server_key.len() != key_bytes(mechanism),
-            "password: its server key does not have the length of the hash",
-        ),
     ];
     if let Some((_, what)) = wrong.into_iter().find(|(is_wrong, _)| *is_wrong) {
         return Err(RecordError::Malformed(what));
     }
-    // A slice would keep the whole message in memory, and credentials are long-lived.
+    let old = record.old.as_ref().map(|old| {
+        let keys = keys_from_proto(mechanism, &old.stored_key, &old.server_key)?;
+        Ok(OldPassword { keys, valid_until_ms: old.valid_until_ms })
+    });
     let credential = ScramCredential {
         mechanism,
         salt: Bytes::copy_from_slice(&record.salt),
         iterations: record.iterations,
-        stored_key: Bytes::copy_from_slice(&record.stored_key),
-        server_key: Bytes::copy_from_slice(&record.server_key),
+        keys: keys_from_proto(mechanism, &record.stored_key, &record.server_key)?,
+        old: old.transpose()?,
     };
     Ok((record.name.as_str().into(), credential))
+}
+
+fn keys_from_proto(
+    mechanism: ScramMechanism,
+    stored: &[u8],
+    server: &[u8],
+) -> Result<ScramKeys, RecordError> {
+    if stored.len() != key_bytes(mechanism) {
+        return Err(RecordError::Malformed("password: its stored key does not have the length of the hash"));
+    }
+    if server.len() != key_bytes(mechanism) {
+        return Err(RecordError::Malformed("password: its server key does not have the length of the hash"));
+    }
+    // A slice would keep the whole message in memory, and credentials are long-lived.
+    Ok(ScramKeys { stored: Bytes::copy_from_slice(stored), server: Bytes::copy_from_slice(server) })
 }
 
 pub fn credential_to_proto(name: &str, credential: &ScramCredential) -> v1::ScramRecord {
@@ -179,9 +193,40 @@ pub fn credential_to_proto(name: &str, credential: &ScramCredential) -> v1::Scra
         mechanism: credential.mechanism.number().into(),
         salt: credential.salt.clone(),
         iterations: credential.iterations,
-        stored_key: credential.stored_key.clone(),
-        server_key: credential.server_key.clone(),
+        stored_key: credential.keys.stored.clone(),
+        server_key: credential.keys.server.clone(),
+        old: credential.old.as_ref().map(old_password_to_proto),
     }
+}
+
+pub fn old_password_to_proto(old: &OldPassword) -> v1::OldPassword {
+    v1::OldPassword {
+        valid_until_ms: old.valid_until_ms,
+        stored_key: old.keys.stored.clone(),
+        server_key: old.keys.server.clone(),
+    }
+}
+
+/// The users with these names, or all, by name and without their keys.
+pub fn describe_users(image: &AccessImage, mut names: Vec<String>) -> Vec<v1::User> {
+    if names.is_empty() {
+        names = image.users().map(|(name, _)| name.to_owned()).collect();
+    }
+    names.sort_unstable();
+    names.dedup();
+    // Without the salt, no client can ask an older controller for a rotation, which it would take for a replacement.
+    let has_rotation = image.level() >= Level::PASSWORD_ROTATION;
+    let describe = |credential: &ScramCredential| v1::UserCredential {
+        mechanism: credential.mechanism.number().into(),
+        iterations: credential.iterations,
+        salt: if has_rotation { credential.salt.clone() } else { Bytes::new() },
+        old_valid_until_ms: credential.old.as_ref().map(|old| old.valid_until_ms),
+    };
+    let user = |name: String| {
+        let credentials: Vec<_> = image.credentials(&name).iter().map(describe).collect();
+        (!credentials.is_empty()).then_some(v1::User { name, credentials })
+    };
+    names.into_iter().filter_map(user).collect()
 }
 
 /// Reads a quota; without a value it is removed.

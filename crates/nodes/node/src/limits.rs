@@ -4,6 +4,7 @@
 //! The file descriptors are divided between log files and connections at the start, so that neither can take
 //! those of the other.
 
+use rustix::fs::Mode;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 /// Used if the system sets no limit.
@@ -62,6 +63,12 @@ pub fn refuse_huge_pages() {
     if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
         tracing::warn!(%error, "cannot disable transparent huge pages: the node may use more memory than it needs");
     }
+}
+
+/// Keeps other users out of every file and directory that the process creates: they have records and password hashes.
+pub fn hide_new_files_from_others() {
+    let inherited = rustix::process::umask(Mode::RWXO);
+    rustix::process::umask(inherited | Mode::RWXO);
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use axum::response::Response;
 use http_body_util::BodyExt;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use vltava_access::{Caller, HttpLoginError, ListenerAccess};
+use vltava_model::host_header;
 use vltava_node::http::Peer;
 use vltava_registry::{Error, ErrorCode, Store};
 use vltava_schemas::SchemaEngine;
@@ -35,6 +36,8 @@ pub struct ApiOptions {
     pub store: Arc<dyn Store>,
     pub engine: Arc<SchemaEngine>,
     pub access: ListenerAccess,
+    /// The only names that requests may have in `Host`, beside `localhost` and IP addresses; `None` for any.
+    pub hosts: Option<Vec<String>>,
     pub cluster_id: ClusterIdSource,
     pub observer: Observer,
 }
@@ -42,6 +45,7 @@ pub struct ApiOptions {
 struct HttpApi {
     api: Api,
     access: ListenerAccess,
+    hosts: Option<Vec<String>>,
     body_memory: Semaphore,
 }
 
@@ -54,7 +58,12 @@ struct BufferedBody<'a> {
 /// The server must provide `ConnectInfo<Peer>`, or certificates and host ACLs have no effect.
 pub fn router(options: ApiOptions) -> Router {
     let api = Api::new(options.store, options.engine, options.cluster_id, options.observer);
-    let state = HttpApi { api, access: options.access, body_memory: Semaphore::new(BODY_MEMORY_BYTES) };
+    let state = HttpApi {
+        api,
+        access: options.access,
+        hosts: options.hosts,
+        body_memory: Semaphore::new(BODY_MEMORY_BYTES),
+    };
     Router::new().fallback(serve).with_state(Arc::new(state))
 }
 
@@ -78,6 +87,7 @@ async fn serve(State(http): State<Arc<HttpApi>>, request: axum::extract::Request
 
 impl HttpApi {
     async fn handle(&self, head: &Parts, body: Body) -> Result<ApiResponse, Error> {
+        self.check_host(head)?;
         let caller = self.authenticate(head).await?;
         // The body is read before other refusals, because an unread one would close the connection.
         let body = match body.is_end_stream() {
@@ -96,6 +106,20 @@ impl HttpApi {
             _ => Dialect::Classic,
         };
         Ok(self.api.respond(Request { caller: &caller, target: &target, body: &body.bytes, dialect }).await)
+    }
+
+    /// Browsers always name the host.
+    fn check_host(&self, head: &Parts) -> Result<(), Error> {
+        let host = text(&head.headers, &header::HOST).or(head.uri.authority().map(|it| it.as_str()));
+        match self.hosts.as_ref().zip(host) {
+            Some((own, host)) if !host_header::is_own(host, own) => Err(Error::new(
+                ErrorCode::FORBIDDEN,
+                format!(
+                    "`{host}` is not a name of this node: use its IP address, or a name in its advertised.listeners."
+                ),
+            )),
+            _ => Ok(()),
+        }
     }
 
     async fn authenticate(&self, head: &Parts) -> Result<Caller, Error> {

@@ -7,18 +7,20 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use vltava_metadata::AccessImage;
-use vltava_model::access::Acl;
+use vltava_model::Level;
 use vltava_model::access::acl::GROUP_PREFIX;
+use vltava_model::access::{Acl, AclHost};
 use vltava_security::acls::{self, Authorizer, Decision, DecisionReason, Requester};
 use vltava_security::principal::Principal;
 use vltava_security::quotas::{QuotaLimits, Windows};
 use vltava_security::sasl::PasswordVerifier;
+use vltava_security::sasl::claims::GroupsClaim;
 
 use crate::audit::Audit;
 use crate::issuer::Issuer;
 use crate::logins::Logins;
+use crate::password_uses::PasswordUses;
 use crate::quotas::Usage;
-use crate::sessions::Sessions;
 use crate::unauthenticated::UnauthenticatedCounts;
 use crate::{Caller, Operation, Resource};
 
@@ -46,7 +48,7 @@ vltava_model::send_and_sync! {
         rules: ArcSwap<Rules>,
         pub(crate) audit: Arc<Audit>,
         pub(crate) logins: Logins,
-        pub(crate) sessions: Sessions,
+        pub(crate) password_uses: PasswordUses,
         pub(crate) usage: Usage,
         pub(crate) unauthenticated: UnauthenticatedCounts,
     }
@@ -59,6 +61,8 @@ pub(crate) struct Rules {
     pub has_metadata: bool,
     pub image: Arc<AccessImage>,
     pub authorizer: Arc<Authorizer>,
+    /// `None` while the ACLs of groups have no effect.
+    pub groups_claim: Option<GroupsClaim>,
     pub passwords: Arc<PasswordVerifier>,
     /// `None` if there are no quotas, so that no request takes a lock for them.
     pub limits: Option<QuotaLimits>,
@@ -116,6 +120,7 @@ impl Access {
             has_metadata: false,
             image: Arc::default(),
             authorizer: Arc::new(Authorizer::new(acls, [])),
+            groups_claim: None,
             passwords: Arc::new(logins.passwords(None)),
             limits: None,
         };
@@ -124,7 +129,7 @@ impl Access {
             rules: ArcSwap::from_pointee(rules),
             audit: Arc::new(Audit::new(settings.audit_allowed)),
             logins,
-            sessions: Sessions::default(),
+            password_uses: PasswordUses::default(),
             usage: Usage::new(settings.quota_windows),
             unauthenticated: UnauthenticatedCounts::default(),
             settings,
@@ -140,11 +145,17 @@ impl Access {
         }
         // Users and quotas change more often than entries, and comparing entries is cheaper than sorting
         // them.
-        let authorizer = if before.has_metadata && before.image.acls().eq(image.acls()) {
+        let has_same_acls = before.image.level() == image.level() && before.image.acls().eq(image.acls());
+        let authorizer = if before.has_metadata && has_same_acls {
             before.authorizer.clone()
         } else {
-            Arc::new(Authorizer::new(self.settings.acls.clone(), image.acls().cloned()))
+            Arc::new(Authorizer::new(
+                self.settings.acls.clone(),
+                image.acls().map(|acl| as_enforced(acl, image.level())),
+            ))
         };
+        let has_denial = authorizer.has_group_denial();
+        let groups_claim = image.groups_claim().map(|name| GroupsClaim { name: name.clone(), has_denial });
         let passwords = if before.image.login_secret() == image.login_secret() {
             before.passwords.clone()
         } else {
@@ -156,10 +167,11 @@ impl Access {
             has_metadata: true,
             image: image.clone(),
             authorizer,
+            groups_claim,
             passwords,
             limits,
         }));
-        self.sessions.apply_metadata(image);
+        self.password_uses.apply_metadata(image);
     }
 
     /// Whether there is an authorizer. Without one, everybody may do everything.
@@ -199,6 +211,17 @@ impl Access {
         image.acls().filter(is_inactive).count()
     }
 
+    /// Counts the ACLs whose host or type of principal no client can have.
+    pub fn unmatchable_acls(&self) -> usize {
+        let image = self.rules().image.clone();
+        let is_matchable = |acl: &Acl| {
+            let has_known_type =
+                acl.principal.starts_with("User:") || acl.principal.starts_with(GROUP_PREFIX);
+            has_known_type && AclHost::parse(&as_enforced(acl, image.level()).host).is_some()
+        };
+        image.acls().filter(|acl| !is_matchable(acl)).count()
+    }
+
     /// The counters for `/metrics`.
     pub fn counters(&self) -> AccessCounters {
         let (logins, refused_logins) = self.logins.counts();
@@ -214,6 +237,14 @@ impl Access {
     }
 }
 
+/// Until an upgrade is finalized, a subnet matches nobody, as on the nodes that still run the previous release.
+fn as_enforced(acl: &Acl, level: Level) -> Acl {
+    match level < Level::ACL_SUBNETS && AclHost::is_subnet(&acl.host) {
+        true => Acl { host: Arc::default(), ..acl.clone() },
+        false => acl.clone(),
+    }
+}
+
 impl Rules {
     pub fn decide(&self, caller: &Caller, operation: Operation, resource: &Resource<'_>) -> Decision<'_> {
         self.with_groups(caller, |requester| {
@@ -222,7 +253,7 @@ impl Rules {
     }
 
     pub fn with_groups<T>(&self, caller: &Caller, decide: impl FnOnce(Requester<'_>) -> T) -> T {
-        match caller.groups.as_ref().zip(self.image.groups_claim()) {
+        match caller.groups.as_ref().zip(self.groups_claim.as_ref()) {
             Some((groups, claim)) => {
                 decide(Requester { user: &caller.principal, groups: groups.in_claim(claim).as_deref() })
             }
@@ -240,12 +271,13 @@ impl fmt::Debug for Access {
 
 #[cfg(test)]
 mod tests {
+    use vltava_metadata::record;
     use vltava_model::ErrorClass;
-    use vltava_model::access::ResourceType;
+    use vltava_model::access::{Permission, ResourceType};
 
     use super::*;
     use crate::caller::UNKNOWN_HOST;
-    use crate::testing::{access, allow, caller, image};
+    use crate::testing::{access, allow, caller, image, image_at};
     use crate::{authorise, may};
 
     #[test]
@@ -259,6 +291,23 @@ mod tests {
         access.apply_metadata(&image(&[], &[], &[]));
         assert!(!may(&alice, Operation::Read, &orders));
         assert_eq!(access.counters().refused_requests, 1, "lists refuse nothing");
+    }
+
+    #[test]
+    fn a_stored_subnet_takes_effect_when_the_upgrade_is_finalized() {
+        let allowed = allow("User:alice", Operation::Read, ResourceType::Topic, "orders");
+        let denied = |host: &str| Acl { permission: Permission::Deny, host: host.into(), ..allowed.clone() };
+        let misspelt = Acl { principal: "user:alice".into(), ..denied("*") };
+        let acls = [allowed.clone(), denied("10.0.0.0/8"), denied("a.example"), misspelt];
+        let access = access(&[]);
+        for (level, is_allowed, unmatchable) in [(Level::LOWEST, true, 3), (Level::ACL_SUBNETS, false, 2)] {
+            access.apply_metadata(&image_at(level, acls.iter().map(record::acl)));
+            assert_eq!(
+                may(&caller(&access, "alice"), Operation::Read, &Resource::Topic("orders")),
+                is_allowed
+            );
+            assert_eq!(access.unmatchable_acls(), unmatchable);
+        }
     }
 
     #[test]

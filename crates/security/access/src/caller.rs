@@ -6,7 +6,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 
-use tokio::time::Instant;
 use vltava_model::access::{ResourceType, acl};
 use vltava_model::{ErrorCode, Refusal};
 use vltava_security::acls::Decision;
@@ -37,10 +36,7 @@ pub struct Caller {
     pub used_until: u64,
     /// Where operators see who uses the connection, and how much. `None` if the listener keeps no list.
     pub open_connection: Option<Arc<OpenConnection>>,
-    /// When the token or the session ends with which the caller has logged in. Longer streams have to end
-    /// then.
-    pub expires: Option<Instant>,
-    /// The login with a password, if there was one. It ends when the user is deleted.
+    /// Connections and streams end with it. `None` if nothing can end the login.
     pub session: Option<Session>,
     /// The rules that apply to the caller.
     pub access: Arc<Access>,
@@ -58,7 +54,6 @@ static NODE: LazyLock<Caller> = LazyLock::new(|| Caller {
     connection: 0,
     used_until: 0,
     open_connection: None,
-    expires: None,
     groups: None,
     session: None,
     access: Access::for_node(),

@@ -18,8 +18,8 @@ impl ConfiguredUsers {
         Self(Arc::new(credentials))
     }
 
-    pub(crate) fn contains(&self, name: &str) -> bool {
-        self.0.contains_key(name)
+    pub(crate) fn has_password(&self, name: &str, password: &sasl::PasswordId) -> bool {
+        self.0.get(name).into_iter().flatten().any(|credential| password.is_of(&credential.keys))
     }
 }
 
@@ -35,6 +35,7 @@ pub(crate) struct ListenerUsers<'a> {
     pub stored: &'a AccessImage,
     pub configured: &'a ConfiguredUsers,
     pub is_plain: bool,
+    pub now_ms: i64,
 }
 
 impl sasl::Users for ListenerUsers<'_> {
@@ -42,6 +43,9 @@ impl sasl::Users for ListenerUsers<'_> {
         let configured =
             self.configured.0.get(name).and_then(|all| all.iter().find(|it| it.mechanism == mechanism));
         let stored = self.stored.credential(name, mechanism);
-        if self.is_plain { configured.or(stored) } else { stored.or(configured) }.cloned()
+        let mut credential =
+            if self.is_plain { configured.or(stored) } else { stored.or(configured) }?.clone();
+        credential.old.take_if(|old| old.valid_until_ms <= self.now_ms);
+        Some(credential)
     }
 }

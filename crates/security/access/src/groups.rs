@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use vltava_security::principal::Principal;
-use vltava_security::sasl::claims::Claims;
+use vltava_security::sasl::Proof;
+use vltava_security::sasl::claims::{Claims, GroupsClaim};
 
 /// `None` if the token does not list them.
 type GroupList = Option<Arc<[Principal]>>;
 
 /// Clones share the groups.
 #[derive(Clone, Debug)]
-pub struct TokenGroups(Arc<GroupSource>);
+pub struct TokenGroups(Arc<ArcSwap<GroupSource>>);
 
 #[derive(Debug)]
 enum GroupSource {
@@ -21,17 +22,28 @@ enum GroupSource {
 
 #[derive(Debug)]
 struct CachedGroups {
-    claim: Arc<str>,
+    claim: GroupsClaim,
     groups: GroupList,
 }
 
 impl TokenGroups {
-    pub fn new(claims: Claims) -> Self {
-        Self(Arc::new(GroupSource::Token { claims, cached: ArcSwapOption::empty() }))
+    /// `None` unless the login was by a token.
+    pub fn of(proof: &Proof) -> Option<Self> {
+        let Proof::Token(claims) = proof else { return None };
+        Some(Self::from_source(GroupSource::Token { claims: claims.clone(), cached: ArcSwapOption::empty() }))
     }
 
-    pub(crate) fn in_claim(&self, claim: &Arc<str>) -> GroupList {
-        match &*self.0 {
+    fn from_source(source: GroupSource) -> Self {
+        Self(Arc::new(ArcSwap::from_pointee(source)))
+    }
+
+    /// Takes over the groups of a newer token.
+    pub(crate) fn renew(&self, fresh: &Self) {
+        self.0.store(fresh.0.load_full());
+    }
+
+    pub(crate) fn in_claim(&self, claim: &GroupsClaim) -> GroupList {
+        match &**self.0.load() {
             GroupSource::Relayed(groups) => groups.clone(),
             GroupSource::Token { claims, cached } => {
                 if let Some(known) = cached.load().as_ref().filter(|known| known.claim == *claim) {
@@ -45,7 +57,7 @@ impl TokenGroups {
     }
 
     /// For a relayed call: a JSON list of principals, or `null`.
-    pub(crate) fn encode(&self, claim: &Arc<str>) -> Vec<u8> {
+    pub(crate) fn encode(&self, claim: &GroupsClaim) -> Vec<u8> {
         let groups = self.in_claim(claim);
         let names = groups.as_ref().map(|groups| Vec::from_iter(groups.iter().map(Principal::as_str)));
         serde_json::to_vec(&names).expect("strings can be serialized")
@@ -54,6 +66,6 @@ impl TokenGroups {
     pub(crate) fn decode(text: &str) -> Option<Self> {
         let names: Option<Vec<String>> = serde_json::from_str(text).ok()?;
         let groups = names.map(|names| names.iter().map(|name| name.parse()).collect::<Result<_, _>>());
-        Some(Self(Arc::new(GroupSource::Relayed(groups.transpose().ok()?))))
+        Some(Self::from_source(GroupSource::Relayed(groups.transpose().ok()?)))
     }
 }

@@ -40,6 +40,6 @@ impl ListenerAccess {
         }
         let principal =
             self.principal_of(certificate).map_err(|error| HttpLoginError::Refused(error.to_string()))?;
-        Ok(self.caller(principal, host, None))
+        Ok(self.caller(principal, host))
     }
 }

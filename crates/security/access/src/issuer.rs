@@ -31,6 +31,8 @@ pub struct TokenSettings {
     /// `sasl.oauthbearer.jwks.max.age.ms`
     pub max_age: Duration,
     pub rules: TokenRules,
+    /// Whether the source's discovery document supplies the issuer of the rules.
+    pub discovers_issuer: bool,
     /// Whether a listener offers OAUTHBEARER with these settings, so that the node is not ready without keys.
     pub is_required: bool,
 }
@@ -154,6 +156,12 @@ impl Issuer {
             parsed @ (Ok(_) | Err(JwksError::NoKeys(_))) => parsed,
             Err(error) => return Err(error.to_string()),
         };
+        let mut rules = self.settings.rules.clone();
+        if self.settings.discovers_issuer {
+            let missing =
+                "no discovery document names the issuer of these keys: set sasl.oauthbearer.expected.issuer";
+            rules.issuer = Some(stored.discovered_issuer.clone().ok_or(missing)?);
+        }
         let known = self.state.borrow().verifier.clone();
         if let Ok(Jwks { skipped, .. }) = &keys
             && !skipped.is_empty()
@@ -164,8 +172,7 @@ impl Issuer {
         let result = keys.as_ref().map(drop).map_err(ToString::to_string);
         self.state.send_modify(|state| {
             state.stored = Some(Arc::new(stored));
-            state.verifier =
-                keys.ok().map(|keys| Arc::new(TokenVerifier { keys, rules: self.settings.rules.clone() }));
+            state.verifier = keys.ok().map(|keys| Arc::new(TokenVerifier { keys, rules }));
         });
         result
     }
@@ -198,6 +205,7 @@ mod tests {
 
     use super::*;
     use crate::ListenerAccess;
+    use crate::source::KeyDocument;
     use crate::testing::{KEYS, token};
 
     const HOUR: Duration = Duration::from_secs(3600);
@@ -209,6 +217,7 @@ mod tests {
             refresh: HOUR,
             max_age: 24 * HOUR,
             rules: TokenRules::default(),
+            discovers_issuer: false,
             is_required: true,
         }
     }
@@ -248,12 +257,29 @@ mod tests {
         }
     }
 
+    fn keys(issuer: Option<&str>) -> KeyDocument {
+        KeyDocument { text: KEYS.into(), issuer: issuer.map(Into::into) }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_discovered_issuer_is_enforced_also_after_a_restart_and_keys_without_one_are_unusable() {
+        let directory = tempfile::tempdir().unwrap();
+        let directory = directory.path();
+        let settings = TokenSettings { discovers_issuer: true, ..settings(&directory.join("absent")) };
+        for (issuer, refusal) in
+            [(Some("https://tenant"), TokenError::Issuer(None).into()), (None, LoginFailure::KeysUnavailable)]
+        {
+            StoredKeys::new(&settings, keys(issuer), SystemTime::now()).save(directory).unwrap();
+            assert_eq!(log_in(&start(settings.clone(), directory).await).await, Err(refusal));
+        }
+    }
+
     #[tokio::test(start_paused = true)]
     async fn stored_keys_serve_only_their_own_source_and_issuer_until_they_expire() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
         let own = settings(&directory.join("absent"));
-        StoredKeys::new(&own, KEYS.into(), SystemTime::now() - 2 * HOUR).save(directory).unwrap();
+        StoredKeys::new(&own, keys(None), SystemTime::now() - 2 * HOUR).save(directory).unwrap();
         assert_eq!(log_in(&start(own.clone(), directory).await).await, Ok(()));
         let rules = TokenRules { issuer: Some("other".into()), ..TokenRules::default() };
         for other in [

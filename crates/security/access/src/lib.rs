@@ -11,7 +11,8 @@
 //! | `http` | identifies the caller of an HTTP request by the same rules |
 //! | `logins` | logins by SASL and by the header `authorization` |
 //! | `configured_users` | the users in a node's config file |
-//! | `sessions` | logins that outlast a request, and end when their user is deleted |
+//! | `sessions` | logins that outlast a request: when they end, and when they need fresh credentials |
+//! | `password_uses` | the stored passwords that are in use, and how long each stays valid |
 //! | `issuer`, `source`, `stored_keys` | the keys that verify tokens, where they are read from, and their copy on disk |
 //! | `groups` | the groups of a caller with a token |
 //! | `unauthenticated` | the limit on connections that have not logged in |
@@ -29,6 +30,7 @@ mod http;
 mod issuer;
 mod listener_access;
 mod logins;
+mod password_uses;
 mod quotas;
 mod series;
 mod sessions;
@@ -48,7 +50,7 @@ pub use http::HttpLoginError;
 pub use issuer::{Issuer, KeyStatus, TokenSettings};
 pub use listener_access::ListenerAccess;
 pub use logins::AuthenticatedUser;
-pub use sessions::Session;
+pub use sessions::{Session, SessionEnd};
 pub use source::{InvalidKeySource, KeySource};
 pub use throttled::ThrottledClient;
 pub use unauthenticated::UnauthenticatedPermit;

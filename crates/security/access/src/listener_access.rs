@@ -3,9 +3,10 @@
 use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 
+use tokio::time::Instant;
 use vltava_kerberos::Acceptor;
 use vltava_security::principal::{MappingRules, Principal, UnmappedName};
-use vltava_security::sasl::{LoginFailure, Mechanism};
+use vltava_security::sasl::{LoginFailure, Mechanism, Proof};
 
 use crate::{Access, ConfiguredUsers, Issuer, Session};
 
@@ -15,6 +16,8 @@ pub struct ListenerAccess {
     pub listener: Arc<str>,
     /// The mechanisms by which clients can log in. If there is any, they have to.
     pub mechanisms: Vec<Mechanism>,
+    /// Whether every client must present a certificate, even one that logs in.
+    pub needs_certificate: bool,
     /// The users that this listener accepts in addition to those of the cluster.
     pub users: ConfiguredUsers,
     /// Set on a Kafka listener with GSSAPI.
@@ -34,6 +37,7 @@ impl ListenerAccess {
         Self {
             listener: listener.into(),
             mechanisms,
+            needs_certificate: false,
             users: ConfiguredUsers::default(),
             kerberos: None,
             issuer: None,
@@ -55,14 +59,15 @@ impl ListenerAccess {
         certificate.map_or_else(|| Ok(anonymous()), |subject| Ok(Principal::user(&self.names.name(subject)?)))
     }
 
-    /// As [`Access::session`]. A login with a configured password has none, because it cannot be revoked at run time.
-    pub fn session(&self, user: &str, mechanism: Mechanism) -> Option<Session> {
-        let is_stored =
-            || mechanism != Mechanism::Plain && !self.access.rules().image.credentials(user).is_empty();
-        if self.users.contains(user) && !is_stored() {
-            return None;
-        }
-        self.access.session(user, mechanism)
+    /// The session of a user who has just logged in. A configured password cannot be revoked at run time.
+    pub fn session(&self, user: &str, proof: &Proof, expires: Option<Instant>) -> Option<Session> {
+        let password = match proof {
+            Proof::Password(id) if !self.users.has_password(user, id) => {
+                Some(self.access.use_password(user, id.clone()))
+            }
+            _ => None,
+        };
+        Session::new(expires, password)
     }
 
     /// Writes the result of a login into the audit log. To be called at the end of a login with

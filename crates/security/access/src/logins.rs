@@ -12,12 +12,13 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
-use vltava_security::sasl::claims::Claims;
 use vltava_security::sasl::{
-    Exchange, ExchangeStep, LoginFailure, MalformedMessage, Mechanism, Nonce, PasswordVerifier, ServerContext,
+    Exchange, ExchangeStep, LoginFailure, MalformedMessage, Mechanism, Nonce, PasswordVerifier, Proof,
+    ServerContext,
 };
 
 use crate::configured_users::ListenerUsers;
+use crate::password_uses::now_ms;
 use crate::{Access, ListenerAccess};
 
 /// How many headers with passwords may wait to be checked, so that each is checked within seconds.
@@ -42,8 +43,7 @@ pub struct AuthenticatedUser {
     pub name: String,
     /// When the user has to log in again; `None` for never.
     pub expires: Option<SystemTime>,
-    /// Set for a token.
-    pub claims: Option<Claims>,
+    pub proof: Proof,
 }
 
 impl Logins {
@@ -132,7 +132,7 @@ impl ListenerAccess {
             None
         };
         match self.advance(exchange, &message).await {
-            ExchangeStep::Done { name, .. } => Ok(AuthenticatedUser { name, expires: None, claims: None }),
+            ExchangeStep::Done { name, proof, .. } => Ok(AuthenticatedUser { name, expires: None, proof }),
             ExchangeStep::Refused(refusal) => Err(refusal),
             ExchangeStep::Continue { .. } => unreachable!("PLAIN has one message"),
         }
@@ -149,7 +149,7 @@ impl ListenerAccess {
         Ok(AuthenticatedUser {
             name: token.subject,
             expires: Some(token.expires),
-            claims: Some(token.claims),
+            proof: Proof::Token(token.claims),
         })
     }
 
@@ -190,14 +190,15 @@ impl ListenerAccess {
         let rules = self.access.rules();
         let tokens = self.issuer.as_ref().and_then(|issuer| issuer.verifier());
         use_context(&ServerContext {
-            users: &ListenerUsers { stored: &rules.image, configured: &self.users, is_plain },
+            users: &ListenerUsers {
+                stored: &rules.image,
+                configured: &self.users,
+                is_plain,
+                now_ms: now_ms(),
+            },
             passwords: &rules.passwords,
             tokens: tokens.as_deref(),
-            required_claim: rules
-                .image
-                .groups_claim()
-                .filter(|_| rules.authorizer.has_group_denial())
-                .map(|claim| &**claim),
+            required_claim: rules.groups_claim.as_ref().filter(|claim| claim.has_denial),
             now: SystemTime::now(),
         })
     }
@@ -244,12 +245,13 @@ pub(crate) fn mechanism_of(scheme: &str) -> Option<Mechanism> {
 mod tests {
     use std::time::{Duration, Instant};
 
+    use vltava_metadata::AccessImage;
     use vltava_model::access::ScramMechanism;
     use vltava_security::sasl::client::{ClientExchange, ClientStep};
-    use vltava_security::sasl::{Login, MAX_PASSWORD};
+    use vltava_security::sasl::{Login, MAX_PASSWORD, PasswordId};
 
     use super::*;
-    use crate::testing::{access_with, basic, image};
+    use crate::testing::{access_with, basic, image, rotated_image};
     use crate::{AccessCounters, AccessSettings, ConfiguredUsers};
 
     fn access() -> Arc<Access> {
@@ -341,12 +343,31 @@ mod tests {
         }
         assert!(log_in(&access, &plain("bob", "configured")).await.is_err());
         let listener = ListenerAccess { users, access, ..ListenerAccess::open("KAFKA") };
-        let sha512 = Mechanism::Scram(ScramMechanism::Sha512);
-        assert!(
-            listener.session("bob", sha512).is_none()
-                && listener.session("alice", Mechanism::Plain).is_none()
-        );
-        assert!(listener.session("alice", sha512).is_some(), "deleting the stored user must end it");
+        let has_session = |name: &str, image: &AccessImage| {
+            let proof = Proof::Password(PasswordId::of(&image.credentials(name)[0].keys));
+            listener.session(name, &proof, None).is_some()
+        };
+        assert!(!has_session("bob", &configured) && !has_session("alice", &configured));
+        assert!(has_session("alice", &listener.access.rules().image), "deleting the stored user must end it");
+    }
+
+    #[tokio::test]
+    async fn both_passwords_of_a_rotation_log_in_by_each_mechanism_until_the_old_one_expires() {
+        let access = access();
+        for (valid_until_ms, is_old_valid) in [(i64::MAX, true), (now_ms(), false)] {
+            access.apply_metadata(&rotated_image("alice", "new", "old", valid_until_ms));
+            for (password, is_valid) in [("new", true), ("old", is_old_valid), ("other", false)] {
+                let scram = ScramMechanism::ALL.iter().map(|it| Login::scram(*it, "alice", password));
+                for login in scram.chain([Login::plain("alice", password)]).map(Result::unwrap) {
+                    assert_eq!(
+                        log_in(&access, &login).await.is_ok(),
+                        is_valid,
+                        "{password} by {}",
+                        login.mechanism()
+                    );
+                }
+            }
+        }
     }
 
     #[tokio::test]

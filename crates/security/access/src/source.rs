@@ -30,6 +30,14 @@ enum Location {
     Address(WebAddress),
 }
 
+/// A key set as its source has it.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) struct KeyDocument {
+    pub text: String,
+    /// The `issuer` of the discovery document that led to the keys.
+    pub issuer: Option<String>,
+}
+
 /// Neither a file nor a supported URL.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("the JWKS URL must be https://HOST/PATH, http://HOST/PATH or file:///PATH, without credentials")]
@@ -75,9 +83,9 @@ impl fmt::Display for KeySource {
 }
 
 impl KeySource {
-    pub(crate) async fn read(&self) -> Result<String, ReadError> {
+    pub(crate) async fn read(&self) -> Result<KeyDocument, ReadError> {
         let address = match &self.location {
-            Location::File(path) => return read_file(path).await,
+            Location::File(path) => return Ok(KeyDocument { text: read_file(path).await?, issuer: None }),
             Location::Address(address) => address,
         };
         match tokio::time::timeout(RESPONSE_TIMEOUT, self.fetch(address)).await {
@@ -87,7 +95,7 @@ impl KeySource {
     }
 
     /// `address` has the keys, or an OpenID Connect discovery document that names them.
-    async fn fetch(&self, address: &WebAddress) -> Result<String, ReadError> {
+    async fn fetch(&self, address: &WebAddress) -> Result<KeyDocument, ReadError> {
         let client = WebClient::new(self.web.clone());
         let authorization = match &self.token_file {
             Some(path) => Some(format!("Bearer {}", read_file(path).await?.trim())),
@@ -97,12 +105,13 @@ impl KeySource {
         // The caller reports a document that is not JSON.
         let document: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
         let Some(url) = document["jwks_uri"].as_str().filter(|_| document["keys"].is_null()) else {
-            return Ok(text);
+            return Ok(KeyDocument { text, issuer: None });
         };
         let url = url.parse::<WebAddress>().ok().filter(|url| url.is_https() || url.has_origin_of(address));
         let url = url.ok_or(ReadError::Discovery)?;
         let authorization = authorization.as_deref().filter(|_| url.has_origin_of(address));
-        Ok(decode(&client.get(&url, authorization, MAX_DOCUMENT).await?))
+        let text = decode(&client.get(&url, authorization, MAX_DOCUMENT).await?);
+        Ok(KeyDocument { text, issuer: document["issuer"].as_str().map(str::to_owned) })
     }
 }
 
@@ -143,7 +152,7 @@ mod tests {
     async fn read(response: impl Into<Vec<u8>>) -> Result<String, String> {
         let (address, _server) = serve(response.into(), None).await;
         let source: KeySource = format!("http://{address}/keys").parse().unwrap();
-        source.read().await.map_err(|error| error.to_string())
+        source.read().await.map(|keys| keys.text).map_err(|error| error.to_string())
     }
 
     #[tokio::test]
@@ -169,14 +178,14 @@ mod tests {
         let response = format!("HTTP/1.1 200 OK\r\n\r\n{KEYS}");
         let (address, _server) = serve(response.into(), Some(server.server(&client))).await;
         let source: KeySource = format!("https://{address}/keys").parse().unwrap();
-        let discovery = format!("HTTP/1.1 200 OK\r\n\r\n{{\"jwks_uri\":\"{source}\"}}");
+        let discovery = format!("HTTP/1.1 200 OK\r\n\r\n{{\"issuer\":\"tenant\",\"jwks_uri\":\"{source}\"}}");
         let (address, _discovery) = serve(discovery.into(), None).await;
         let read = async |trusted: &Identity| {
             let mut source: KeySource = format!("http://{address}/").parse().unwrap();
             source.web.truststore = Some(trusted.truststore());
             source.read().await.map_err(|error| error.to_string())
         };
-        assert_eq!(read(&server).await, Ok(KEYS.into()));
+        assert_eq!(read(&server).await, Ok(KeyDocument { text: KEYS.into(), issuer: Some("tenant".into()) }));
         let unknown = read(&other).await.unwrap_err();
         assert!(unknown.contains("no authority of the truststore"), "{unknown}");
     }

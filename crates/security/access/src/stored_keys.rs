@@ -11,6 +11,7 @@ use vltava_storage::RealStorage;
 use vltava_storage::checkpoint::{CheckpointKind, read_checkpoint, write_checkpoint};
 
 use crate::TokenSettings;
+use crate::source::KeyDocument;
 
 const KIND: CheckpointKind = CheckpointKind(*b"JWKS");
 const VERSION: u16 = 1;
@@ -20,6 +21,8 @@ pub(crate) struct StoredKeys {
     origin: KeyOrigin,
     pub read_at: SystemTime,
     pub document: String,
+    /// The issuer that a discovery document has named.
+    pub discovered_issuer: Option<String>,
 }
 
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -43,8 +46,8 @@ impl KeyOrigin {
 }
 
 impl StoredKeys {
-    pub fn new(settings: &TokenSettings, document: String, read_at: SystemTime) -> Self {
-        Self { origin: KeyOrigin::of(settings), read_at, document }
+    pub fn new(settings: &TokenSettings, keys: KeyDocument, read_at: SystemTime) -> Self {
+        Self { origin: KeyOrigin::of(settings), read_at, document: keys.text, discovered_issuer: keys.issuer }
     }
 
     /// `None` unless keys were stored for the same source and issuer. Blocks.

@@ -16,10 +16,12 @@ use tracing::subscriber::DefaultGuard;
 use vltava_metadata::{AccessImage, Image, record};
 use vltava_model::access::acl::ANY;
 use vltava_model::access::{
-    Acl, PatternType, Permission, QuotaEntity, QuotaKey, ResourceType, ScramMechanism,
+    Acl, OldPassword, PatternType, Permission, QuotaEntity, QuotaKey, ResourceType, ScramCredential,
+    ScramMechanism,
 };
 use vltava_model::locking::MutexExt;
 use vltava_model::{ClusterId, Level};
+use vltava_proto::v1::MetadataRecord;
 use vltava_security::acls;
 use vltava_security::principal::Principal;
 use vltava_security::sasl::scram::{ITERATIONS, credential};
@@ -47,18 +49,35 @@ pub fn image(
     users: &[(&str, &str)],
     quotas: &[(QuotaEntity, QuotaKey, f64)],
 ) -> Arc<AccessImage> {
-    let mut records = vec![record::cluster(ClusterId::new(1)), record::level(Level::HIGHEST)];
-    records.extend(acls.iter().map(record::acl));
+    let mut records = Vec::from_iter(acls.iter().map(record::acl));
     for (name, password) in users {
-        let salt = Bytes::from_static(b"salt");
-        let credential = credential(ScramMechanism::Sha512, password, salt.clone(), ITERATIONS).unwrap();
-        records.push(record::scram(name, &credential));
-        let credential = self::credential(ScramMechanism::Sha256, password, salt, ITERATIONS).unwrap();
-        records.push(record::scram(name, &credential));
+        records.extend(ScramMechanism::ALL.iter().map(|it| record::scram(name, &hashed(*it, password))));
     }
     records.extend(quotas.iter().map(|(entity, key, limit)| record::quota(entity, *key, Some(*limit))));
+    image_at(Level::HIGHEST, records)
+}
+
+/// An image with one user, whose password was rotated.
+pub fn rotated_image(user: &str, new: &str, old: &str, valid_until_ms: i64) -> Arc<AccessImage> {
+    let records = ScramMechanism::ALL.iter().map(|mechanism| {
+        let old = Some(OldPassword { keys: hashed(*mechanism, old).keys, valid_until_ms });
+        record::scram(user, &ScramCredential { old, ..hashed(*mechanism, new) })
+    });
+    image_at(Level::HIGHEST, records)
+}
+
+fn hashed(mechanism: ScramMechanism, password: &str) -> ScramCredential {
+    credential(mechanism, password, Bytes::from_static(b"salt"), ITERATIONS).unwrap()
+}
+
+pub fn image_at(level: Level, records: impl IntoIterator<Item = MetadataRecord>) -> Arc<AccessImage> {
+    let first = [record::cluster(ClusterId::new(1)), record::level(level)];
     let empty = Image::empty();
-    empty.replayed(empty.offset(), &records).unwrap().access().clone()
+    empty
+        .replayed(empty.offset(), &Vec::from_iter(first.into_iter().chain(records)))
+        .unwrap()
+        .access()
+        .clone()
 }
 
 /// An authorizer with these entries.
@@ -84,7 +103,6 @@ pub fn caller(access: &Arc<Access>, user: &str) -> Caller {
         connection: Caller::next_connection(),
         used_until: 0,
         open_connection: None,
-        expires: None,
         groups: None,
         session: None,
         access: access.clone(),

@@ -9,7 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
-use vltava_model::access::{ScramCredential, ScramMechanism};
+use vltava_model::access::{ScramCredential, ScramKeys, ScramMechanism};
 use vltava_security::sasl::client::ClientStep;
 use vltava_security::sasl::jwks::Jwks;
 use vltava_security::sasl::token::{TokenRules, TokenVerifier};
@@ -37,8 +37,8 @@ impl Users for Alice {
             mechanism,
             salt: vec![1].into(),
             iterations: 1,
-            stored_key: vec![2; length].into(),
-            server_key: vec![3; length].into(),
+            keys: ScramKeys { stored: vec![2; length].into(), server: vec![3; length].into() },
+            old: None,
         })
     }
 }

@@ -7,7 +7,7 @@ use prost::Message;
 use vltava_metadata::{ConfigTarget, Deletion, FormerName, Image, record};
 use vltava_model::access::{
     Acl, AclOperation, PatternType, Permission, QuotaEntity, QuotaKey, ResourceType, ScramCredential,
-    ScramMechanism,
+    ScramKeys, ScramMechanism,
 };
 use vltava_model::{ClusterId, DirectoryId, Level, MetadataOffset, NodeId, TopicId};
 use vltava_proto::v1::metadata_record::Record;
@@ -129,8 +129,8 @@ fn good_records() -> Vec<MetadataRecord> {
         mechanism: ScramMechanism::Sha256,
         salt: Bytes::from_static(b"salt"),
         iterations: 4096,
-        stored_key: Bytes::from_static(&[1; 32]),
-        server_key: Bytes::from_static(&[2; 32]),
+        keys: ScramKeys { stored: Bytes::from_static(&[1; 32]), server: Bytes::from_static(&[2; 32]) },
+        old: None,
     };
     let entity = QuotaEntity::Client { user: Some(Some("alice".into())), client_id: Some(None) };
     let deletion = Deletion {

@@ -41,7 +41,7 @@ pub async fn serve_stream(publisher: Publisher, inbound: Streaming<PublishReques
     let reading = async {
         read_result = tokio::select! {
             biased;
-            status = login::end_as_unavailable(&publisher.caller) => Err(status),
+            end = publisher.caller.wait_for_session_end() => Err(login::gateway_status_of(end)),
             result = read_requests(&publisher, inbound, queue) => result,
         };
         // The earlier requests get their responses before the error.

@@ -98,7 +98,7 @@ pub struct Acl {
     pub name: Arc<str>,
     /// `User:alice`, or `User:*` for everybody.
     pub principal: Arc<str>,
-    /// The client's IP address, or [`ANY`].
+    /// The client's IP address, a subnet, or [`ANY`]: see [`AclHost`](super::AclHost).
     pub host: Arc<str>,
     /// The operation that is allowed or denied.
     pub operation: AclOperation,

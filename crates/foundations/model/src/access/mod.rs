@@ -3,18 +3,21 @@
 //! | module | what |
 //! |---|---|
 //! | [`acl`] | access control lists: resources, operations, patterns, and filters over them |
+//! | [`host`] | the clients' addresses to which an ACL applies |
 //! | [`scram`] | the stored form of a user's password |
 //! | [`quota`] | limits of users, client ids and addresses |
 //!
 //! The decisions are made in `vltava-security`.
 
 pub mod acl;
+pub mod host;
 pub mod quota;
 pub mod scram;
 
 pub use acl::{Acl, AclFilter, AclOperation, PatternFilter, PatternType, Permission, ResourceType};
+pub use host::AclHost;
 pub use quota::{QuotaEntity, QuotaKey};
-pub use scram::{ScramCredential, ScramMechanism};
+pub use scram::{OldPassword, ScramCredential, ScramKeys, ScramMechanism};
 
 /// An enum whose values have a number in Kafka's protocol and a name in its tools.
 macro_rules! kafka_enum {

@@ -25,10 +25,36 @@ pub struct ScramCredential {
     pub salt: Bytes,
     /// The number of hash iterations.
     pub iterations: u32,
+    /// Those of the current password.
+    pub keys: ScramKeys,
+    /// The password before a rotation. It has the same salt and iterations, because a server announces them
+    /// before it learns which password a client has.
+    pub old: Option<OldPassword>,
+}
+
+/// The keys that are derived from one password.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ScramKeys {
     /// Verifies the client's proof.
-    pub stored_key: Bytes,
+    pub stored: Bytes,
     /// Proves to the client that the server has the credential.
-    pub server_key: Bytes,
+    pub server: Bytes,
+}
+
+/// A password that stays valid for some time after a rotation.
+#[derive(Clone, PartialEq, Eq)]
+pub struct OldPassword {
+    /// Its keys.
+    pub keys: ScramKeys,
+    /// When it stops being valid, in milliseconds since 1970.
+    pub valid_until_ms: i64,
+}
+
+impl ScramCredential {
+    /// The keys of the current password, then those of the old one, whether or not it is still valid.
+    pub fn all_keys(&self) -> impl Iterator<Item = &ScramKeys> {
+        std::iter::once(&self.keys).chain(self.old.as_ref().map(|old| &old.keys))
+    }
 }
 
 impl fmt::Debug for ScramCredential {

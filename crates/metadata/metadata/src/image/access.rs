@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use imbl::ordset::DiffItem;
 use imbl::{OrdMap, OrdSet};
+use vltava_model::Level;
 use vltava_model::access::{Acl, QuotaEntity, QuotaKey, ResourceType, ScramCredential, ScramMechanism};
 use vltava_proto::v1;
 
@@ -20,6 +21,8 @@ pub struct AccessImage {
     login_secret: Option<LoginSecret>,
     /// A copy of the cluster config, so that it changes together with the ACLs that it activates.
     pub(super) groups_claim: Option<Arc<str>>,
+    /// A copy of the feature level for the same reason; `None` at the first one.
+    pub(super) level: Option<Level>,
 }
 
 /// Always finite, so that `Eq` holds.
@@ -100,6 +103,10 @@ impl AccessImage {
         self.groups_claim.as_ref()
     }
 
+    pub fn level(&self) -> Level {
+        self.level.unwrap_or(Level::FIRST)
+    }
+
     /// A secret shared by all nodes and nobody else; generated with the first user.
     pub fn login_secret(&self) -> Option<&[u8; 32]> {
         self.login_secret.as_ref().map(|secret| &secret.0)
@@ -124,6 +131,10 @@ impl AccessImage {
 
     pub(super) fn replay_scram(&mut self, record: &v1::ScramRecord) -> Result<(), RecordError> {
         let (name, credential) = credential_from_proto(record)?;
+        if credential.old.is_some() && self.level() < Level::PASSWORD_ROTATION {
+            let what = "an old password";
+            return Err(RecordError::TooEarly { what, needs: Level::PASSWORD_ROTATION, level: self.level() });
+        }
         let mut credentials = self.other_credentials(&name, credential.mechanism);
         credentials.push(credential);
         credentials.sort_by_key(|credential| credential.mechanism);

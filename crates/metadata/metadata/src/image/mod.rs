@@ -140,7 +140,11 @@ impl Image {
         match record {
             Record::Cluster(record) => self.cluster.replay(record),
             Record::Feature(record) => self.features.replay(record),
-            Record::Level(record) => self.features.replay_level(record),
+            Record::Level(record) => {
+                self.features.replay_level(record)?;
+                self.access_mut().level = Some(self.level());
+                Ok(())
+            }
             Record::Broker(record) => {
                 self.healing.replay_broker(record);
                 self.brokers.replay(record)

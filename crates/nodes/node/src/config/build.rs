@@ -14,6 +14,7 @@ use super::budgets::{self, RequestBudgets};
 use super::effective::ExplicitValue;
 use super::error::{ConfigError, ConfigErrors, ValueError};
 use super::property::{Fallback, PropertyKind, Value};
+use super::security::KafkaSyntax;
 use super::source::{RawProperty, Setting};
 use super::variables::{self, Variable};
 use super::{
@@ -44,7 +45,7 @@ pub(super) fn from_text(
         entries.retain(|entry| entry.key != key);
         entries.push(RawProperty { key, value, line: None });
     }
-    from_entries(origin, base, entries, errors, environment)
+    from_entries(origin, base, entries, errors, environment, None)
 }
 
 /// `errors` are those that were found while `entries` were read.
@@ -54,6 +55,7 @@ pub(super) fn from_entries(
     entries: Vec<RawProperty>,
     errors: Vec<ConfigError>,
     environment: &Environment,
+    kafka_syntax: Option<&KafkaSyntax>,
 ) -> Result<Config, ConfigErrors> {
     variables::apply(&environment.variables, &entries, |variables| {
         let mut builder = ConfigBuilder {
@@ -63,6 +65,7 @@ pub(super) fn from_entries(
             values: BTreeMap::new(),
             variables: BTreeMap::new(),
             errors: errors.clone(),
+            kafka_syntax: kafka_syntax.cloned(),
         };
         entries.iter().cloned().for_each(|entry| builder.accept(entry));
         variables.iter().for_each(|variable| builder.accept_variable(variable));
@@ -83,6 +86,8 @@ pub(super) struct ConfigBuilder {
     /// For values from environment variables, the names of these.
     variables: BTreeMap<&'static str, String>,
     errors: Vec<ConfigError>,
+    /// `None` for TOML.
+    pub(super) kafka_syntax: Option<KafkaSyntax>,
 }
 
 impl ConfigBuilder {
@@ -224,6 +229,7 @@ impl ConfigBuilder {
         let voters = self.voters(node_id, roles, &advertised, &mut warnings);
         let security = self.security(&listeners, &protocols, &mut warnings);
         let console = self.console(&listeners, &security, &mut warnings);
+        self.check_open_listeners(&listeners, &security, console);
         let storage = self.storage(&mut warnings);
         let controller = self.controller();
         let broker = self.broker();

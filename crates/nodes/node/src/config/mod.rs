@@ -60,6 +60,7 @@ pub use error::{ConfigError, ConfigErrors};
 pub use file::ConfigFile;
 pub use groups::{DurationRange, GroupsConfig, OverridableDuration};
 pub use kafka::kafka_property_advice;
+pub use network::is_loopback;
 pub use property::{Fallback, Property, PropertyGroup, PropertyKind};
 pub use reference::reference_markdown;
 pub use schema_registry::SchemaRegistryConfig;

@@ -241,7 +241,7 @@ impl ConfigBuilder {
 }
 
 /// Whether only this machine can connect, as far as that is known without resolving names.
-pub(super) fn is_loopback(address: &Address) -> bool {
+pub fn is_loopback(address: &Address) -> bool {
     let number = address.host.parse::<IpAddr>();
     number.map_or(address.host.eq_ignore_ascii_case("localhost"), |address| {
         address.to_canonical().is_loopback()

@@ -36,6 +36,13 @@ pub struct Peer {
     pub certificate: Option<Arc<str>>,
 }
 
+impl Peer {
+    /// The address of a request's sender.
+    pub fn address_of(request: &axum::http::Extensions) -> Option<IpAddr> {
+        request.get::<axum::extract::ConnectInfo<Self>>()?.address
+    }
+}
+
 impl Connected<IncomingStream<'_, Connections>> for Peer {
     fn connect_info(stream: IncomingStream<'_, Connections>) -> Self {
         stream.remote_addr().clone()

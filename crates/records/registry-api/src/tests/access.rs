@@ -227,3 +227,12 @@ async fn forcing_needs_the_permission_to_change_the_level() {
     client.user("admin").register("orders-value", record(&["a"])).await.fails(409);
     client.user("admin").post(url, record(&["a"])).await.ok();
 }
+
+#[tokio::test]
+async fn a_request_for_another_sites_name_is_refused() {
+    let client = Client::new();
+    client.with_header("host", "rebound.example:8081").get("/subjects").await.fails(40301);
+    for host in ["localhost:8081", "127.0.0.1:8081", "[::1]:8081"] {
+        client.with_header("host", host).get("/subjects").await.ok();
+    }
+}

@@ -120,6 +120,7 @@ impl Client {
     fn with_access(access: ListenerAccess) -> Self {
         let store = Arc::new(MemoryStore::default());
         let router = router(ApiOptions {
+            hosts: Some(Vec::new()),
             store: store.clone(),
             engine: Arc::new(SchemaEngine::in_process()),
             access,

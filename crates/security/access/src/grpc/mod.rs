@@ -2,8 +2,8 @@
 //! service sees the call.
 //!
 //! A client authenticates by the metadata `authorization` in each call, or by the certificate of its
-//! connection. Both are checked once per call, however long its streams are; [`Caller::expires`] says when
-//! those have to end.
+//! connection. Both are checked once per call. A stream ends with its [`Caller::session`], which
+//! [`ListenerAccess::reauthenticate`] continues.
 //!
 //! A broker that forwards a call to a controller names the original caller in the metadata, with
 //! [`on_behalf`]; [`original_caller`] reads it.
@@ -25,7 +25,7 @@ use tower_service::Service;
 use vltava_model::{ErrorCode, Refusal};
 use vltava_security::principal::Principal;
 use vltava_security::sasl::Mechanism;
-use vltava_transport::PeerInfo;
+use vltava_transport::{BROWSER_HOST, PeerInfo};
 
 use crate::caller::UNKNOWN_HOST;
 use crate::listener_access::anonymous;
@@ -99,10 +99,22 @@ where
         if request.uri().path().starts_with(HEALTH) {
             return Box::pin(self.inner.call(request));
         }
+        let refuse =
+            |status: Status| -> Self::Future { Box::pin(std::future::ready(Ok(status.into_http()))) };
         let peer = request.extensions().get::<PeerInfo>();
         let host =
             peer.and_then(PeerInfo::address).map_or(UNKNOWN_HOST, |address| address.ip().to_canonical());
         let certificate = peer.and_then(PeerInfo::certificate);
+        let host = match request.headers().get(BROWSER_HOST) {
+            None => host,
+            Some(browser) => match self.listener_access.browser_host(browser, certificate.as_deref(), host) {
+                Ok(browser) if request.headers().contains_key(AUTHORIZATION) => browser,
+                Ok(_) => {
+                    return refuse(Status::unauthenticated("a call for a browser needs its user's login"));
+                }
+                Err(status) => return refuse(status),
+            },
+        };
         // Removed so that no service can leak it. If nobody has to log in and nothing is refused, it is
         // ignored, as in release 0.1.0.
         let authorization =
@@ -110,10 +122,10 @@ where
         let Some(authorization) = authorization else {
             return match self.listener_access.principal_without_login(certificate.as_deref()) {
                 Ok(principal) => {
-                    attach(self.listener_access.caller(principal, host, None), &mut request);
+                    attach(self.listener_access.caller(principal, host), &mut request);
                     Box::pin(self.inner.call(request))
                 }
-                Err(status) => Box::pin(std::future::ready(Ok(status.into_http()))),
+                Err(status) => refuse(status),
             };
         };
         // The service that is ready has to take the call, not its clone.
@@ -153,8 +165,7 @@ impl ListenerAccess {
         self.needs_login() || self.access.is_enabled()
     }
 
-    pub(crate) fn caller(&self, principal: Principal, host: IpAddr, expires: Option<SystemTime>) -> Caller {
-        let remaining = |end: SystemTime| end.duration_since(SystemTime::now()).unwrap_or_default();
+    pub(crate) fn caller(&self, principal: Principal, host: IpAddr) -> Caller {
         Caller {
             principal,
             client_id: None,
@@ -163,11 +174,49 @@ impl ListenerAccess {
             connection: 0,
             used_until: 0,
             open_connection: None,
-            expires: expires.and_then(|end| Instant::now().checked_add(remaining(end))),
             groups: None,
             session: None,
             access: self.access.clone(),
         }
+    }
+
+    /// The address of the browser for which a node's console calls. Only a node is believed.
+    fn browser_host(
+        &self,
+        browser: &HeaderValue,
+        certificate: Option<&str>,
+        host: IpAddr,
+    ) -> Result<IpAddr, Status> {
+        let sender = self.caller(self.principal_without_login(certificate)?, host);
+        if !may(&sender, Operation::ClusterAction, &Resource::Cluster) {
+            return Err(Status::permission_denied(format!(
+                "only a node may send the metadata `{BROWSER_HOST}`"
+            )));
+        }
+        if self.needs_certificate {
+            let reason = "requires client certificates, which the console cannot present for its users";
+            return Err(Status::permission_denied(format!("listener {} {reason}", self.listener)));
+        }
+        let address = browser.to_str().ok().and_then(|text| text.parse::<IpAddr>().ok());
+        address
+            .map(|it| it.to_canonical())
+            .ok_or_else(|| Status::invalid_argument(format!("`{BROWSER_HOST}` is not an IP address")))
+    }
+
+    /// Continues the session of a stream with fresh credentials of the same principal and kind. Refused ones change
+    /// nothing: the session lasts until its end, and the client can try others.
+    pub async fn reauthenticate(&self, caller: &Caller, authorization: &[u8]) {
+        let Some(session) = &caller.session else { return };
+        let Ok(authorization) = HeaderValue::from_bytes(authorization) else { return };
+        // The audit log has the reason.
+        let Ok(fresh) = self.log_in(&authorization, caller.host).await else { return };
+        if fresh.principal != caller.principal || fresh.groups.is_some() != caller.groups.is_some() {
+            return session.reject_other_principal();
+        }
+        if let Some((groups, fresh)) = caller.groups.as_ref().zip(fresh.groups.as_ref()) {
+            groups.renew(fresh);
+        }
+        session.renew(fresh.session);
     }
 
     /// The principal of a call without credentials.
@@ -197,7 +246,7 @@ impl ListenerAccess {
                 self.listener.to_ascii_lowercase()
             )));
         }
-        let AuthenticatedUser { name, expires, claims } =
+        let AuthenticatedUser { name, expires, proof } =
             self.authenticate(text).await.map_err(|refusal| {
                 self.audit_login(host, mechanism, Err(&refusal));
                 match mechanism {
@@ -211,13 +260,17 @@ impl ListenerAccess {
                     _ => Status::unauthenticated("the user's name or the password is wrong"),
                 }
             })?;
-        let session = self.session(&name, mechanism);
         Ok(Caller {
-            session,
-            groups: claims.map(TokenGroups::new),
-            ..self.caller(Principal::user(&name), host, expires)
+            session: self.session(&name, &proof, expires.and_then(to_instant)),
+            groups: TokenGroups::of(&proof),
+            ..self.caller(Principal::user(&name), host)
         })
     }
+}
+
+/// `None` for a time that is too far ahead. A past one becomes now.
+fn to_instant(time: SystemTime) -> Option<Instant> {
+    Instant::now().checked_add(time.duration_since(SystemTime::now()).unwrap_or_default())
 }
 
 /// The caller of a gRPC call. One that did not pass an [`AuthenticationLayer`] may do nothing.
@@ -230,7 +283,6 @@ pub fn caller_of<T>(request: &Request<T>) -> Caller {
         connection: 0,
         used_until: 0,
         open_connection: None,
-        expires: None,
         groups: None,
         session: None,
         access: Access::closed(),
@@ -249,7 +301,7 @@ pub fn on_behalf<T>(caller: &Caller, request: &mut Request<T>) {
     let host = caller.host.to_string().parse().expect("an address is ASCII");
     metadata.insert(ON_BEHALF_HOST, host);
     if let Some(groups) = &caller.groups
-        && let Some(claim) = caller.access.rules().image.groups_claim()
+        && let Some(claim) = &caller.access.rules().groups_claim
     {
         metadata.insert_bin(ON_BEHALF_GROUPS, MetadataValue::from_bytes(&groups.encode(claim)));
     }

@@ -1,13 +1,13 @@
 //! The access control entries for one resource type, by caller and resource name. A decision reads only the
 //! entries that apply to it; all others cost only the steps of a binary search.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::iter;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use vltava_model::access::acl::ANY;
-use vltava_model::access::{Acl, PatternType};
+use vltava_model::access::{Acl, AclHost, PatternType};
 
 use super::Requester;
 use crate::principal::Principal;
@@ -18,9 +18,33 @@ const EVERYBODY: &str = "User:*";
 /// The entries for one resource type.
 #[derive(Debug)]
 pub(super) struct AclIndex {
-    /// By principal and host; the host is `None` in entries for all hosts.
-    callers: BTreeMap<Arc<str>, BTreeMap<Option<IpAddr>, Patterns>>,
+    /// By principal.
+    callers: BTreeMap<Arc<str>, Hosts>,
     named: Names,
+}
+
+/// The entries of one principal.
+#[derive(Debug)]
+struct Hosts {
+    patterns: BTreeMap<AclHost, Patterns>,
+    /// Those that the hosts have, the longest first. A lookup takes one step for each, however many subnets there are.
+    prefix_lengths: Vec<u8>,
+}
+
+impl Hosts {
+    fn new(acls: BTreeMap<AclHost, Vec<Acl>>) -> Self {
+        let lengths = BTreeSet::from_iter(acls.keys().filter_map(|host| host.prefix_length()));
+        Self {
+            patterns: acls.into_iter().map(|(host, acls)| (host, Patterns::new(acls))).collect(),
+            prefix_lengths: lengths.into_iter().rev().collect(),
+        }
+    }
+
+    fn matching(&self, address: IpAddr) -> impl Iterator<Item = &Patterns> {
+        let subnets =
+            self.prefix_lengths.iter().filter_map(move |length| AclHost::subnet_of(address, *length));
+        subnets.chain([AclHost::ALL]).filter_map(|host| self.patterns.get(&host))
+    }
 }
 
 impl AclIndex {
@@ -29,25 +53,21 @@ impl AclIndex {
         let mut callers: BTreeMap<Arc<str>, BTreeMap<_, Vec<Acl>>> = BTreeMap::new();
         for acl in acls {
             // An invalid host matches nobody, but the entry still names the resource.
-            if let Some(host) = host(&acl.host) {
+            if let Some(host) = AclHost::parse(&acl.host) {
                 callers.entry(acl.principal.clone()).or_default().entry(host).or_default().push(acl);
             }
         }
-        let callers = callers.into_iter().map(|(principal, hosts)| {
-            let patterns = hosts.into_iter().map(|(host, acls)| (host, Patterns::new(acls)));
-            (principal, patterns.collect())
-        });
+        let callers = callers.into_iter().map(|(principal, acls)| (principal, Hosts::new(acls)));
         Self { callers: callers.collect(), named }
     }
 
-    /// The entries for a caller: its own, its groups' and everybody's, for its host and for all hosts.
+    /// The entries for a caller: its own, its groups' and everybody's, for all hosts that include its address.
     pub(super) fn callers(&self, requester: Requester<'_>, host: IpAddr) -> impl Iterator<Item = &Patterns> {
-        let hosts = [Some(host.to_canonical()), None];
         [requester.user.as_str(), EVERYBODY]
             .into_iter()
             .chain(requester.groups.unwrap_or_default().iter().map(Principal::as_str))
             .filter_map(move |principal| self.callers.get(principal))
-            .flat_map(move |patterns| hosts.into_iter().filter_map(move |host| patterns.get(&host)))
+            .flat_map(move |hosts| hosts.matching(host))
     }
 
     /// Whether any entry names this resource, for any principal.
@@ -58,14 +78,6 @@ impl AclIndex {
     /// Whether any entry names all resources, for any principal.
     pub(super) fn names_all(&self) -> bool {
         self.named.all
-    }
-}
-
-/// Parses the host of an entry; `Some(None)` for all hosts.
-fn host(text: &str) -> Option<Option<IpAddr>> {
-    match text {
-        ANY => Some(None),
-        _ => text.parse().ok().map(|address: IpAddr| Some(address.to_canonical())),
     }
 }
 

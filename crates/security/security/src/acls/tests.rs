@@ -60,6 +60,31 @@ fn check(authorizer: &Authorizer, transcript: &str) {
 }
 
 #[test]
+fn an_entry_applies_to_every_address_of_its_subnet() {
+    let authorizer = authorizer(
+        "Allow User:* Read on Topic t (Literal) from 10.0.0.0/8
+         Allow User:* Read on Topic t (Literal) from 2001:db8::/32
+         Deny User:bob Read on Topic t (Literal) from 10.1.0.9/16
+         Deny User:bob Read on Topic t (Literal) from 10.0.0.0/33",
+    );
+    check(
+        &authorizer,
+        "User:bob Read Topic t 10.0.0.0
+         yes: Allow User:* Read on Topic t (Literal) from 10.0.0.0/8
+         User:bob Read Topic t 10.1.255.255
+         no: Deny User:bob Read on Topic t (Literal) from 10.1.0.9/16
+         User:bob Read Topic t ::ffff:10.1.0.1
+         no: Deny User:bob Read on Topic t (Literal) from 10.1.0.9/16
+         User:bob Read Topic t 2001:db8:1::1
+         yes: Allow User:* Read on Topic t (Literal) from 2001:db8::/32
+         User:bob Read Topic t 11.0.0.0
+         no: no ACL allows it
+         User:bob Read Topic t a00::1
+         no: no ACL allows it",
+    );
+}
+
+#[test]
 fn the_entry_that_decided_is_named() {
     let authorizer = authorizer(
         "Allow User:* Read on Topic green2 (Literal) from *

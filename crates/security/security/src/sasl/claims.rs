@@ -1,5 +1,7 @@
 //! Finds a user's groups in the claims of a verified token.
 
+use std::sync::Arc;
+
 use serde_json::{Map, Value};
 use vltava_model::access::acl::GROUP_PREFIX;
 
@@ -8,6 +10,19 @@ use crate::principal::Principal;
 
 /// The limit of all groups as a JSON list, so that they fit into the headers of a relayed call.
 const GROUPS_BYTES_MAX: usize = 44 << 10;
+
+/// The claim with a user's groups.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct GroupsClaim {
+    pub name: Arc<str>,
+    /// Whether an ACL denies access to a group, whose name could hide in a string with several.
+    pub has_denial: bool,
+}
+
+/// Providers join names with one of these, or put a JSON list into a string.
+fn is_separator(character: char) -> bool {
+    character.is_whitespace() || matches!(character, ',' | ';' | '|' | '[' | '"')
+}
 
 /// A session keeps them, because the cluster can choose another claim for groups while it lasts.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -23,15 +38,19 @@ impl Claims {
     }
 
     /// `None` unless the claim has a name or a list of names. A partial list could lack a group that is denied.
-    pub fn groups(&self, claim: &str) -> Option<Vec<Principal>> {
+    pub fn groups(&self, claim: &GroupsClaim) -> Option<Vec<Principal>> {
         let claims = serde_json::from_slice(&self.document).ok()?;
-        let names: Vec<&str> = match find_claim(&claims, claim)? {
+        let value = find_claim(&claims, &claim.name)?;
+        let names: Vec<&str> = match value {
             Value::Array(names) => names.iter().map(Value::as_str).collect::<Option<_>>()?,
-            Value::String(scopes) if ["scope", "scp", &self.rules.scope_claim].contains(&claim) => {
+            Value::String(scopes) if ["scope", "scp", &self.rules.scope_claim].contains(&&*claim.name) => {
                 scopes.split_whitespace().collect()
             }
             name => vec![name.as_str()?],
         };
+        if claim.has_denial && value.is_string() && names.iter().any(|name| name.contains(is_separator)) {
+            return None;
+        }
         let bytes = serde_json::to_vec(&names).ok()?.len()
             + names.len() * (GROUP_PREFIX.len() + self.rules.prefix.len());
         let groups = names
@@ -58,6 +77,24 @@ mod tests {
 
     use super::*;
 
+    fn claim_named(name: &str) -> GroupsClaim {
+        GroupsClaim { name: name.into(), has_denial: false }
+    }
+
+    #[test]
+    fn a_string_that_may_hold_several_names_is_no_list_while_a_group_is_denied() {
+        let groups = |name: &str, value| {
+            let claims = Claims::new(json!({ name: value }).to_string().into(), &TokenRules::default());
+            claims.groups(&GroupsClaim { name: name.into(), has_denial: true }).map(|groups| groups.len())
+        };
+        for joined in ["a,b", "a b", "a;b", "a|b", "a\nb", r#"["a"]"#, "[a]"] {
+            assert_eq!(groups("groups", json!(joined)), None, "{joined}");
+        }
+        assert_eq!(groups("groups", json!("/staff/team-1")), Some(1));
+        assert_eq!(groups("groups", json!(["cn=a,ou=b", "c d"])), Some(2));
+        assert_eq!((groups("scope", json!("a b")), groups("scope", json!("a,b"))), (Some(2), None));
+    }
+
     #[test]
     fn groups_come_from_a_whole_list_a_name_or_the_scopes() {
         let document = json!({
@@ -79,7 +116,7 @@ mod tests {
             ("long", None),
         ] {
             assert_eq!(
-                claims.groups(claim).map(|groups| format!("{groups:?}")).as_deref(),
+                claims.groups(&claim_named(claim)).map(|groups| format!("{groups:?}")).as_deref(),
                 expected,
                 "{claim}"
             );
@@ -90,6 +127,6 @@ mod tests {
     fn the_general_issuer_cannot_name_the_groups_of_another() {
         let rules = TokenRules { foreign_prefixes: vec!["x:".into()], ..TokenRules::default() };
         let claims = Claims::new(json!({ "scp": "x:a b" }).to_string().into(), &rules);
-        assert_eq!(claims.groups("scp"), Some(vec![Principal::group("b")]));
+        assert_eq!(claims.groups(&claim_named("scp")), Some(vec![Principal::group("b")]));
     }
 }

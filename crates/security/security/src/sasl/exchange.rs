@@ -9,9 +9,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use vltava_model::access::{ScramCredential, ScramMechanism};
+use bytes::Bytes;
+use vltava_model::access::{ScramCredential, ScramKeys, ScramMechanism};
 
-use super::claims::Claims;
+use super::claims::{Claims, GroupsClaim};
 use super::gssapi::{self, GssapiState, GssapiStep, TicketVerifier};
 use super::plain::Plain;
 use super::scram::server::{AwaitingProof, challenge};
@@ -23,7 +24,7 @@ pub const MAX_MESSAGE: usize = 60 << 10;
 
 /// The users who can log in with a password.
 pub trait Users {
-    /// The credential of a user for a mechanism.
+    /// The credential of a user for a mechanism, without an old password that has expired.
     fn credential(&self, name: &str, mechanism: ScramMechanism) -> Option<ScramCredential>;
 }
 
@@ -34,7 +35,7 @@ pub struct ServerContext<'a, U> {
     /// `None` if no tokens are accepted.
     pub tokens: Option<&'a TokenVerifier>,
     /// A token must list its user's groups in this claim, because an ACL denies access to a group.
-    pub required_claim: Option<&'a str>,
+    pub required_claim: Option<&'a GroupsClaim>,
     pub now: SystemTime,
 }
 
@@ -42,7 +43,7 @@ impl<U> ServerContext<'_, U> {
     pub fn check_token(&self, token: &str) -> Result<Token, LoginFailure> {
         let token = self.tokens.ok_or(LoginFailure::NoTokens)?.check(token, self.now)?;
         match self.required_claim.filter(|claim| token.claims.groups(claim).is_none()) {
-            Some(claim) => Err(TokenError::Groups(claim.to_owned()).into()),
+            Some(claim) => Err(TokenError::Groups(claim.name.to_string()).into()),
             None => Ok(token),
         }
     }
@@ -75,11 +76,39 @@ pub enum ExchangeStep {
         response: Vec<u8>,
         /// The time until the client has to log in again. Never zero, which means "never" to Kafka clients.
         session_lifetime: Option<Duration>,
-        /// Set for a token.
-        claims: Option<Claims>,
+        proof: Proof,
     },
     /// The login has failed. The client gets [`Mechanism::refusal`].
     Refused(LoginFailure),
+}
+
+/// What a client has logged in with.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Proof {
+    Password(PasswordId),
+    Token(Claims),
+    KerberosTicket,
+}
+
+/// Tells a user's passwords apart, by their stored keys.
+#[derive(Clone, PartialEq, Eq)]
+pub struct PasswordId(Bytes);
+
+impl PasswordId {
+    pub fn of(keys: &ScramKeys) -> Self {
+        Self(keys.stored.clone())
+    }
+
+    pub fn is_of(&self, keys: &ScramKeys) -> bool {
+        self.0 == keys.stored
+    }
+}
+
+impl std::fmt::Debug for PasswordId {
+    /// Omits the key, which would allow guessing the password offline.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("PasswordId")
+    }
 }
 
 /// Why a login has failed: for the log, not for the client.
@@ -174,8 +203,9 @@ impl Exchange {
     /// the Kerberos library, which reads files.
     pub fn is_slow<U: Users>(&self, message: &[u8], server: &ServerContext<'_, U>) -> bool {
         let ExchangeState::Plain = self.0 else { return self.is_gssapi() };
-        let remembers =
-            |plain: Plain<'_>| server.passwords.remembers(server.users, plain.name, plain.password);
+        let remembers = |plain: Plain<'_>| {
+            server.passwords.remembered(server.users, plain.name, plain.password).is_some()
+        };
         Plain::parse(message).is_ok_and(|plain| !remembers(plain))
     }
 
@@ -197,12 +227,12 @@ impl Exchange {
             ExchangeState::Plain => {
                 let Plain { authorisation_id, name, password } = Plain::parse(message)?;
                 may_act_as(name, Some(authorisation_id).filter(|id| !id.is_empty()))?;
-                server.passwords.check(server.users, name, password)?;
+                let password = server.passwords.check(server.users, name, password)?;
                 Ok(ExchangeStep::Done {
                     name: name.into(),
                     response: Vec::new(),
                     session_lifetime: None,
-                    claims: None,
+                    proof: Proof::Password(password),
                 })
             }
             ExchangeState::ScramFirst(mechanism, nonce) => {
@@ -213,10 +243,7 @@ impl Exchange {
                     response,
                 })
             }
-            ExchangeState::ScramFinal(challenged) => {
-                let (name, response) = challenged.finish(message)?;
-                Ok(ExchangeStep::Done { name, response, session_lifetime: None, claims: None })
-            }
+            ExchangeState::ScramFinal(challenged) => challenged.finish(message),
             ExchangeState::Bearer => Ok(match admit_token(message, server) {
                 Ok(done) => done,
                 Err(refusal) => ExchangeStep::Continue {
@@ -229,9 +256,12 @@ impl Exchange {
                 GssapiStep::Continue(state, response) => {
                     ExchangeStep::Continue { exchange: Self(ExchangeState::Gssapi(state)), response }
                 }
-                GssapiStep::Done(name) => {
-                    ExchangeStep::Done { name, response: Vec::new(), session_lifetime: None, claims: None }
-                }
+                GssapiStep::Done(name) => ExchangeStep::Done {
+                    name,
+                    response: Vec::new(),
+                    session_lifetime: None,
+                    proof: Proof::KerberosTicket,
+                },
             }),
         }
     }
@@ -249,7 +279,7 @@ fn admit_token<U>(message: &[u8], server: &ServerContext<'_, U>) -> Result<Excha
         name: token.subject,
         response: Vec::new(),
         session_lifetime: Some(lifetime),
-        claims: Some(token.claims),
+        proof: Proof::Token(token.claims),
     })
 }
 

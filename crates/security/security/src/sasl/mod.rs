@@ -43,7 +43,7 @@ mod testing;
 mod tests;
 
 pub use client::{ClientExchange, Login};
-pub use exchange::{Exchange, ExchangeStep, LoginFailure, ServerContext, Users};
+pub use exchange::{Exchange, ExchangeStep, LoginFailure, PasswordId, Proof, ServerContext, Users};
 pub use mechanism::Mechanism;
 pub use passwords::PasswordVerifier;
 pub use scram::Nonce;

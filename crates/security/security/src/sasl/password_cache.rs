@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard};
 
 use ring::hmac;
-use vltava_model::access::ScramCredential;
+use vltava_model::access::{ScramKeys, ScramMechanism};
 use vltava_model::locking::MutexExt;
 
 /// The maximum number of remembered passwords. Then the oldest is removed.
@@ -33,14 +33,14 @@ impl PasswordCache {
         Self { key: hmac::Key::new(hmac::HMAC_SHA256, key), entries: Mutex::default() }
     }
 
-    pub fn contains(&self, password: &str, credential: &ScramCredential) -> bool {
-        let tag = self.tag(password, credential);
+    pub fn contains(&self, password: &str, mechanism: ScramMechanism, keys: &ScramKeys) -> bool {
+        let tag = self.tag(password, mechanism, keys);
         self.lock().tags.contains(&tag)
     }
 
     /// Remembers a password that was correct for a credential.
-    pub fn add(&self, password: &str, credential: &ScramCredential) {
-        let tag = self.tag(password, credential);
+    pub fn add(&self, password: &str, mechanism: ScramMechanism, keys: &ScramKeys) {
+        let tag = self.tag(password, mechanism, keys);
         let mut entries = self.lock();
         if !entries.tags.insert(tag) {
             return;
@@ -53,11 +53,11 @@ impl PasswordCache {
         }
     }
 
-    fn tag(&self, password: &str, credential: &ScramCredential) -> Tag {
+    fn tag(&self, password: &str, mechanism: ScramMechanism, keys: &ScramKeys) -> Tag {
         // The length of a stored key depends only on its mechanism, so no two pairs have the same bytes.
         let mut context = hmac::Context::with_key(&self.key);
-        context.update(credential.mechanism.name().as_bytes());
-        context.update(&credential.stored_key);
+        context.update(mechanism.name().as_bytes());
+        context.update(&keys.stored);
         context.update(password.as_bytes());
         let mut tag = Tag::default();
         tag.copy_from_slice(context.sign().as_ref());
@@ -72,26 +72,19 @@ impl PasswordCache {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use vltava_model::access::ScramMechanism;
 
     use super::*;
 
     #[test]
     fn the_oldest_is_forgotten_first() {
-        let credential = ScramCredential {
-            mechanism: ScramMechanism::Sha256,
-            salt: Bytes::new(),
-            iterations: 1,
-            stored_key: Bytes::from_static(b"stored"),
-            server_key: Bytes::new(),
-        };
+        let keys = ScramKeys { stored: Bytes::from_static(b"stored"), server: Bytes::new() };
         let cache = PasswordCache::new(&[0; 32]);
-        let contains = |password: usize| cache.contains(&password.to_string(), &credential);
+        let contains = |password: usize| cache.contains(&password.to_string(), ScramMechanism::Sha256, &keys);
         for password in (0..CAPACITY).chain([0]) {
-            cache.add(&password.to_string(), &credential);
+            cache.add(&password.to_string(), ScramMechanism::Sha256, &keys);
         }
         assert!(contains(0) && contains(CAPACITY - 1) && !contains(CAPACITY));
-        cache.add(&CAPACITY.to_string(), &credential);
+        cache.add(&CAPACITY.to_string(), ScramMechanism::Sha256, &keys);
         assert!(!contains(0) && contains(1) && contains(CAPACITY));
     }
 }

@@ -4,9 +4,9 @@ use std::num::NonZeroU32;
 
 use bytes::Bytes;
 use ring::hmac;
-use vltava_model::access::{ScramCredential, ScramMechanism};
+use vltava_model::access::{ScramCredential, ScramKeys, ScramMechanism};
 
-use super::exchange::{LoginFailure, Users};
+use super::exchange::{LoginFailure, PasswordId, Users};
 use super::password_cache::PasswordCache;
 use super::scram::keys::{Hash, SaltedPassword, same};
 use super::scram::{ITERATIONS, SALT_RANDOMNESS, salt};
@@ -26,11 +26,11 @@ pub(super) struct CredentialLookup {
 }
 
 impl CredentialLookup {
-    /// Accepts the login if the user exists and has proven to know the password.
-    pub fn admit(&self, proven: bool, name: &str) -> Result<(), LoginFailure> {
-        match (self.user_exists, proven) {
-            (true, true) => Ok(()),
-            (true, false) => Err(LoginFailure::WrongPassword(name.into())),
+    /// The keys of the password that an existing user has proven to know. `is_proven` takes a stored key.
+    pub fn admit(&self, is_proven: impl Fn(&[u8]) -> bool, name: &str) -> Result<&ScramKeys, LoginFailure> {
+        match (self.user_exists, self.credential.all_keys().find(|keys| is_proven(&keys.stored))) {
+            (true, Some(keys)) => Ok(keys),
+            (true, None) => Err(LoginFailure::WrongPassword(name.into())),
             (false, _) => Err(LoginFailure::UnknownUser(name.into())),
         }
     }
@@ -49,34 +49,40 @@ impl PasswordVerifier {
 
     /// Checks a plain password: it is correct if the user could log in with it by any SCRAM mechanism.
     ///
-    /// Takes some milliseconds of a processor unless [`remembers`](Self::remembers) returns true, so it
-    /// should not run on a runtime's worker.
-    pub fn check(&self, users: &impl Users, name: &str, password: &str) -> Result<(), LoginFailure> {
-        if self.remembers(users, name, password) {
-            return Ok(());
+    /// Takes some milliseconds of a processor unless it is [remembered](Self::remembered), so it should not run on a
+    /// runtime's worker.
+    pub fn check(&self, users: &impl Users, name: &str, password: &str) -> Result<PasswordId, LoginFailure> {
+        if let Some(id) = self.remembered(users, name, password) {
+            return Ok(id);
         }
         let mut verdict = Err(LoginFailure::UnknownUser(name.into()));
         // Checks all mechanisms for everybody, because the time would otherwise show who exists.
         for &mechanism in ScramMechanism::ALL {
             let user = self.find(users, name, mechanism);
-            let right = is_password(&user.credential, password);
-            match user.admit(right, name) {
-                Ok(()) => {
-                    self.cache.add(password, &user.credential);
-                    verdict = Ok(());
+            let ScramCredential { salt, iterations, .. } = &user.credential;
+            let rounds = NonZeroU32::new(*iterations).unwrap_or(NonZeroU32::MIN);
+            let derived = SaltedPassword::derive(Hash::of(mechanism), password, salt, rounds).keys();
+            match user.admit(|stored| same(&derived.stored, stored), name) {
+                Ok(keys) => {
+                    self.cache.add(password, mechanism, keys);
+                    verdict = verdict.or(Ok(PasswordId::of(keys)));
                 }
                 Err(LoginFailure::UnknownUser(_)) => {}
-                wrong => verdict = verdict.or(wrong),
+                Err(wrong) => verdict = verdict.or(Err(wrong)),
             }
         }
         verdict
     }
 
-    /// Whether this password of the user was checked recently and was correct. Takes microseconds.
-    pub fn remembers(&self, users: &impl Users, name: &str, password: &str) -> bool {
-        let mut credentials =
-            ScramMechanism::ALL.iter().filter_map(|&mechanism| users.credential(name, mechanism));
-        credentials.any(|credential| self.cache.contains(password, &credential))
+    /// The password of the user, if it was checked recently and was correct. Takes microseconds.
+    pub fn remembered(&self, users: &impl Users, name: &str, password: &str) -> Option<PasswordId> {
+        ScramMechanism::ALL.iter().find_map(|&mechanism| {
+            let credential = users.credential(name, mechanism)?;
+            credential
+                .all_keys()
+                .find(|keys| self.cache.contains(password, mechanism, keys))
+                .map(PasswordId::of)
+        })
     }
 
     /// The user's credential, or a generated one.
@@ -100,16 +106,10 @@ impl PasswordVerifier {
             mechanism,
             salt: salt(random),
             iterations: ITERATIONS,
-            stored_key: key.clone(),
-            server_key: key,
+            keys: ScramKeys { stored: key.clone(), server: key },
+            old: None,
         }
     }
-}
-
-fn is_password(credential: &ScramCredential, password: &str) -> bool {
-    let rounds = NonZeroU32::new(credential.iterations).unwrap_or(NonZeroU32::MIN);
-    let salted = SaltedPassword::derive(Hash::of(credential.mechanism), password, &credential.salt, rounds);
-    same(&salted.keys().stored, &credential.stored_key)
 }
 
 #[cfg(test)]
@@ -125,7 +125,7 @@ mod tests {
         users.add("alice", ScramMechanism::Sha512, "new");
         users.add("bob", ScramMechanism::Sha512, "bob's");
         for (name, password) in [("alice", "old"), ("alice", "new"), ("bob", "bob's")] {
-            assert_eq!(passwords.check(&users, name, password), Ok(()), "{name}");
+            assert!(passwords.check(&users, name, password).is_ok(), "{name}");
         }
         for (name, password) in [("alice", "bob's"), ("bob", "old"), ("bob", "")] {
             assert_eq!(
@@ -141,14 +141,14 @@ mod tests {
         let mut users = UserTable::default();
         let passwords = passwords();
         users.add("alice", ScramMechanism::Sha256, "first");
-        assert!(!passwords.remembers(&users, "alice", "first"));
+        assert_eq!(passwords.remembered(&users, "alice", "first"), None);
         assert!(passwords.check(&users, "alice", "wrong").is_err());
-        assert!(!passwords.remembers(&users, "alice", "wrong"));
+        assert_eq!(passwords.remembered(&users, "alice", "wrong"), None);
         assert!(passwords.check(&users, "alice", "first").is_ok());
-        assert!(passwords.remembers(&users, "alice", "first"));
+        assert!(passwords.remembered(&users, "alice", "first").is_some());
 
         users.add("alice", ScramMechanism::Sha256, "second");
-        assert!(!passwords.remembers(&users, "alice", "first"));
+        assert_eq!(passwords.remembered(&users, "alice", "first"), None);
         assert!(passwords.check(&users, "alice", "first").is_err());
         users = UserTable::default();
         assert!(passwords.check(&users, "alice", "first").is_err());
@@ -161,7 +161,7 @@ mod tests {
         let salt_of = |passwords: &PasswordVerifier, name, mechanism| {
             let found = passwords.find(&users, name, mechanism);
             assert_eq!(
-                found.admit(true, name),
+                found.admit(|_| true, name).map(drop),
                 Err(LoginFailure::UnknownUser(name.into())),
                 "whatever is proven"
             );

@@ -187,7 +187,7 @@ fn a_client_cannot_tell_which_users_exist() {
 fn a_server_without_the_credential_is_detected() {
     let mut broker = Broker::new("alice", "secret");
     let mut forged = broker.users.credential("alice", ScramMechanism::Sha256).unwrap();
-    forged.server_key = Bytes::from(vec![0; 32]);
+    forged.keys.server = Bytes::from(vec![0; 32]);
     broker.users.insert("alice", forged);
     let [_, login, _] = logins("alice", "secret");
     assert_eq!(broker.log_in(&login, |_, _| {}), Err(ClientError::Impostor.to_string()));

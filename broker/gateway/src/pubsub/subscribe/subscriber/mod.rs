@@ -140,7 +140,7 @@ impl Subscriber {
         let caller = self.caller.clone();
         let result = tokio::select! {
             biased;
-            status = login::end_as_unavailable(&caller) => Err(status),
+            end = caller.wait_for_session_end() => Err(login::gateway_status_of(end)),
             result = self.serve(&memory, &mut inbound, &out) => result,
         };
         self.buffer.clear();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use vltava_model::access::{
     Acl, AclOperation, PatternType, Permission, QuotaEntity, QuotaKey, ResourceType, ScramCredential,
-    ScramMechanism,
+    ScramKeys, ScramMechanism,
 };
 use vltava_model::{ClusterId, Level};
 use vltava_proto::v1::metadata_record::Record;
@@ -30,7 +30,13 @@ fn acl(host: &str) -> Acl {
 fn credential(mechanism: ScramMechanism, iterations: u32) -> ScramCredential {
     let length = if mechanism == ScramMechanism::Sha256 { 32 } else { 64 };
     let key = bytes::Bytes::from(vec![1; length]);
-    ScramCredential { mechanism, salt: key.clone(), iterations, stored_key: key.clone(), server_key: key }
+    ScramCredential {
+        mechanism,
+        salt: key.clone(),
+        iterations,
+        keys: ScramKeys { stored: key.clone(), server: key },
+        old: None,
+    }
 }
 
 fn image() -> Image {

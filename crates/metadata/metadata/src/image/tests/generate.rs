@@ -2,7 +2,7 @@
 
 use vltava_model::access::{
     Acl, AclOperation, PatternType, Permission, QuotaEntity, QuotaKey, ResourceType, ScramCredential,
-    ScramMechanism,
+    ScramKeys, ScramMechanism,
 };
 use vltava_model::{
     BrokerEpoch, ClusterId, DirectoryId, IncarnationId, LeaderEpoch, Level, NodeId, PartitionEpoch,
@@ -255,9 +255,8 @@ fn access(image: &Image, random: &mut Lcg) -> Vec<MetadataRecord> {
             let key = vec![random.below(9) as u8; if mechanism == ScramMechanism::Sha256 { 32 } else { 64 }];
             let key = bytes::Bytes::from(key);
             let salt = key.clone();
-            let stored_key = key.clone();
-            let server_key = key;
-            let credential = ScramCredential { mechanism, salt, iterations: 4096, stored_key, server_key };
+            let keys = ScramKeys { stored: key.clone(), server: key };
+            let credential = ScramCredential { mechanism, salt, iterations: 4096, keys, old: None };
             vec![record::scram(user, &credential)]
         }
         _ => {

@@ -11,7 +11,8 @@ const TLS: &str = "listener.security.protocol.map = 'KAFKA:SSL'\nssl.keystore.lo
 const ACLS: &str = "authorizer.class.name = 'StandardAuthorizer'\nsuper.users = 'User:ANONYMOUS'\n\
                     allow.everyone.if.no.acl.found = true";
 const TOKENS: &str = "listener.security.protocol.map = 'KAFKA:SASL_PLAINTEXT'\n\
-                      sasl.oauthbearer.jwks.endpoint.url = 'keys'\nsasl.oauthbearer.expected.audience = 'a,b'";
+                      sasl.oauthbearer.jwks.endpoint.url = 'keys'\nsasl.oauthbearer.expected.audience = 'a,b'\n\
+                      sasl.oauthbearer.allow.unverified.issuer = true";
 
 /// The variables are separated by spaces and lack their prefix. `MAP` stands for the protocol map.
 fn load(file: &str, variables: &str, switch: &str) -> Result<Config, ConfigErrors> {

@@ -6,7 +6,7 @@ use vltava_security::sasl::Mechanism;
 use vltava_transport::{ClientAuth, Pem, ServerTlsOptions, StorePasswords};
 
 use super::tokens::JWKS_URL;
-use super::{KerberosConfig, PROTOCOLS, PasswordUser, TokensConfig};
+use super::{CLIENT_AUTH, KerberosConfig, PROTOCOLS, PasswordUser, TokensConfig};
 use crate::config::address::{ListenerName, SecurityProtocol};
 use crate::config::build::ConfigBuilder;
 use crate::config::names;
@@ -28,6 +28,12 @@ pub struct ListenerSecurity {
     pub users: Vec<PasswordUser>,
     /// Maps names in certificates to users.
     pub names: MappingRules,
+}
+
+impl ListenerSecurity {
+    pub fn needs_certificate(&self) -> bool {
+        self.tls.as_ref().is_some_and(|tls| tls.client_auth == ClientAuth::Required)
+    }
 }
 
 impl ConfigBuilder {
@@ -86,11 +92,13 @@ impl ConfigBuilder {
         let truststore = self.truststore(listener);
         let (client_auth, key) = self.client_auth(listener, protocol);
         if client_auth != ClientAuth::None && truststore.is_none() {
-            self.reject(
-                key,
-                "clients' certificates can't be checked without a truststore",
-                "set `ssl.truststore.location` to a PEM file with those of their authorities",
-            );
+            let mut advice =
+                "set `ssl.truststore.location` to a PEM file with those of their authorities".to_owned();
+            if *listener == ListenerName::Controller && !self.has_client_auth(listener) {
+                advice +=
+                    ", or admit anybody there with `listener.name.controller.ssl.client.auth = \"none\"`";
+            }
+            self.reject(key, "clients' certificates can't be checked without a truststore", advice);
         }
         let plaintext_too = self.accepts_plaintext(listener);
         if plaintext_too {
@@ -104,15 +112,16 @@ impl ConfigBuilder {
 
     /// Whether clients need certificates, and the property that determines it.
     fn client_auth(&self, listener: &ListenerName, protocol: SecurityProtocol) -> (ClientAuth, &'static str) {
-        const KEY: &str = "ssl.client.auth";
-        let key = self.name_for(listener, KEY);
+        let key = self.name_for(listener, CLIENT_AUTH);
         let auth = match self.text(key).as_deref() {
             Some("required") => ClientAuth::Required,
             Some("requested") => ClientAuth::Requested,
             _ => ClientAuth::None,
         };
         match listener {
-            _ if key != KEY => (auth, key),
+            _ if key != CLIENT_AUTH => (auth, key),
+            // Whoever connects there can change the cluster's metadata.
+            ListenerName::Controller if !self.has_client_auth(listener) => (ClientAuth::Required, PROTOCOLS),
             // Nodes have no other way to authenticate.
             ListenerName::Grpc if protocol.has_logins() => (ClientAuth::Requested, PROTOCOLS),
             // As on GRPC, a client may present a certificate instead of a password.

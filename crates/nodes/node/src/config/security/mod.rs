@@ -7,6 +7,7 @@
 mod kerberos;
 mod listener;
 mod nodes;
+mod open_listeners;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -19,11 +20,12 @@ use vltava_model::configs::nearest;
 use vltava_security::principal::{Principal, super_users};
 use vltava_security::sasl::Mechanism;
 use vltava_security::sasl::{MAX_NAME, MAX_PASSWORD};
-use vltava_transport::{ClientAuth, ClientTlsOptions};
+use vltava_transport::ClientTlsOptions;
 use zeroize::Zeroizing;
 
 pub use self::kerberos::KerberosConfig;
 pub use self::listener::ListenerSecurity;
+pub(super) use self::open_listeners::KafkaSyntax;
 pub use self::tokens::TokensConfig;
 use super::address::{ListenerName, Listeners, SecurityProtocol};
 use super::build::ConfigBuilder;
@@ -31,6 +33,7 @@ use super::names;
 use super::property::Value;
 
 const PROTOCOLS: &str = "listener.security.protocol.map";
+const CLIENT_AUTH: &str = "ssl.client.auth";
 
 #[derive(Clone, Debug)]
 pub struct SecurityConfig {
@@ -62,20 +65,11 @@ pub struct SecurityConfig {
 impl SecurityConfig {
     fn schema_registry_warning(&self) -> Option<&'static str> {
         let registry = self.listeners.get(&ListenerName::SchemaRegistry)?;
-        if registry.protocol.has_logins() {
-            let is_usable =
-                registry.mechanisms.iter().any(|it| matches!(it, Mechanism::Plain | Mechanism::OAuthBearer));
-            return (!is_usable).then_some(
-                "no password is accepted on SCHEMA_REGISTRY, because HTTP has no SCRAM: add PLAIN to \
-                 `listener.name.schema_registry.sasl.enabled.mechanisms`",
-            );
-        }
-        let has_certificates =
-            registry.tls.as_ref().is_some_and(|tls| tls.client_auth == ClientAuth::Required);
-        let has_users = self.listeners.values().any(|listener| listener.protocol.has_logins());
-        (has_users && !has_certificates).then_some(
-            "SCHEMA_REGISTRY accepts clients without authentication, unlike other listeners: add \
-             \"SCHEMA_REGISTRY:SASL_SSL\" to `listener.security.protocol.map`",
+        let is_usable =
+            registry.mechanisms.iter().any(|it| matches!(it, Mechanism::Plain | Mechanism::OAuthBearer));
+        (registry.protocol.has_logins() && !is_usable).then_some(
+            "no password is accepted on SCHEMA_REGISTRY, because HTTP has no SCRAM: add PLAIN to \
+             `listener.name.schema_registry.sasl.enabled.mechanisms`",
         )
     }
 }

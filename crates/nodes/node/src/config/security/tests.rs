@@ -32,6 +32,8 @@ authorizer.class.name = "StandardAuthorizer"
 super.users = ["User:CN=node,O=x", "User:admin"]
 "#;
 
+const CLAIMS: &str = "sasl.oauthbearer.expected.issuer = 'id'\nsasl.oauthbearer.expected.audience = 'a,b'\n";
+
 fn parse(text: &str) -> Result<Config, ConfigErrors> {
     Config::parse("f", Path::new("/base"), &format!("{NODE}{text}"))
 }
@@ -124,14 +126,61 @@ fn keys_may_stand_in_the_file_and_are_shown_nowhere() {
 #[test]
 fn tokens_are_checked_with_keys_from_an_address_or_a_file() {
     let keys = |url: &str| {
-        let text = format!(
-            "sasl.oauthbearer.jwks.endpoint.url = \"{url}\"\nsasl.oauthbearer.expected.audience = \"a,b\""
-        );
+        let text = format!("sasl.oauthbearer.jwks.endpoint.url = \"{url}\"\n{CLAIMS}");
         security(&text).listeners[&ListenerName::Grpc].tokens.clone().unwrap().keys
     };
     assert_eq!(keys("https://id/keys"), "https://id/keys");
     assert_eq!(keys("file:///etc/keys.json"), "file:///etc/keys.json");
     assert_eq!(keys("keys.json"), "/base/keys.json");
+}
+
+#[test]
+fn tokens_need_an_issuer_and_an_audience_unless_they_are_waived_or_discovered() {
+    let discovers_issuer = |path: &str, properties: &[&str]| {
+        let lines: String = properties.iter().map(|it| format!("sasl.oauthbearer.{it}\n")).collect();
+        let config = parse(&format!("sasl.oauthbearer.jwks.endpoint.url = 'https://id{path}'\n{lines}"));
+        let tokens = config.map_err(|errors| errors.to_string())?.security.listeners[&ListenerName::Grpc]
+            .tokens
+            .clone();
+        Ok::<_, String>(tokens.unwrap().discovers_issuer)
+    };
+    let [issuer, audience] = ["expected.issuer = 'id'", "expected.audience = 'a'"];
+    let [any_issuer, any_audience] = ["allow.unverified.issuer = true", "allow.unverified.audience = true"];
+    let discovery = "/.well-known/openid-configuration";
+    for (path, properties, waiver) in [
+        ("/keys", [audience], any_issuer),
+        ("/keys", [issuer], any_audience),
+        (discovery, [issuer], any_audience),
+    ] {
+        let error = discovers_issuer(path, &properties).unwrap_err();
+        assert!(error.contains(waiver) && !error.contains("errors"), "{error}");
+    }
+    assert_eq!(discovers_issuer("/keys", &[any_issuer, any_audience]), Ok(false));
+    assert_eq!(discovers_issuer(discovery, &[audience]), Ok(true));
+    assert_eq!(discovers_issuer(discovery, &[issuer, audience]), Ok(false));
+    assert_eq!(discovers_issuer(discovery, &[any_issuer, audience]), Ok(false));
+}
+
+#[test]
+fn a_console_on_the_network_exposes_an_open_grpc_listener() {
+    let config = "listeners = ['KAFKA://h:1', 'GRPC://127.0.0.1:2', 'CONTROLLER://127.0.0.1:7093', 'HTTP://h:3']\n\
+                  listener.security.protocol.map = ['KAFKA:SASL_PLAINTEXT']\n";
+    parse(config).unwrap();
+    let error = parse(&format!("{config}console.enable = true")).unwrap_err().to_string();
+    assert!(error.contains("could use GRPC without credentials"), "{error}");
+}
+
+#[test]
+fn the_migration_to_tls_keeps_its_plaintext_listener_until_the_last_step() {
+    let config = |more: &str| {
+        parse(&format!(
+            "listeners = ['KAFKA://h:1', 'SECURE://h:2', 'GRPC://h:3', 'CONTROLLER://h:7093']\n\
+             listener.security.protocol.map = ['SECURE:SASL_SSL', 'GRPC:SSL', 'CONTROLLER:SSL']\n\
+             ssl.keystore.location = 'node.pem'\nssl.truststore.location = 'ca.pem'\nssl.client.auth = 'requested'\n{more}"
+        ))
+    };
+    config("ssl.plaintext.enable = true").unwrap();
+    assert!(config("").unwrap_err().to_string().contains("could use KAFKA without"));
 }
 
 /// The rolling restarts by which a running cluster gets TLS.
@@ -235,7 +284,7 @@ fn legal_but_unsafe_settings_are_warnings() {
 fn a_further_issuer_needs_its_own_prefix_and_inherits_no_credentials() {
     let with_prefix = |prefix: &str| {
         parse(&format!(
-            "sasl.oauthbearer.jwks.endpoint.url = \"https://a/keys\"\n\
+            "{CLAIMS}sasl.oauthbearer.jwks.endpoint.url = \"https://a/keys\"\n\
              sasl.oauthbearer.jwks.endpoint.token.file = \"token\"\n\
              listener.name.grpc.sasl.oauthbearer.jwks.endpoint.url = \"https://b/keys\"\n\
              listener.name.grpc.sasl.oauthbearer.principal.prefix = \"{prefix}\""

@@ -15,6 +15,13 @@ use crate::config::names;
 pub(super) const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const PREFIX: &str = "sasl.oauthbearer.principal.prefix";
 const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
+const ISSUER_WAIVER: &str = "sasl.oauthbearer.allow.unverified.issuer";
+const AUDIENCE_WAIVER: &str = "sasl.oauthbearer.allow.unverified.audience";
+
+/// One of these is in the URL of a discovery document (OpenID Connect, RFC 8414).
+const DISCOVERY_PATHS: [&str; 2] =
+    ["/.well-known/openid-configuration", "/.well-known/oauth-authorization-server"];
 
 /// `sasl.oauthbearer.*`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -26,6 +33,8 @@ pub struct TokensConfig {
     pub refresh: Duration,
     pub max_age: Duration,
     pub rules: TokenRules,
+    /// Whether the discovery document at `keys` supplies the issuer.
+    pub discovers_issuer: bool,
 }
 
 impl ConfigBuilder {
@@ -42,19 +51,50 @@ impl ConfigBuilder {
         });
         let certificates = of_provider("sasl.oauthbearer.jwks.endpoint.ssl.truststore.certificates")
             .and_then(|it| self.text(it));
-        Some(TokensConfig {
+        let tokens = TokensConfig {
             web: WebOptions { truststore: store.or(certificates.map(Pem::Text)), proxy, keystore: None },
             token_file: of_provider("sasl.oauthbearer.jwks.endpoint.token.file").and_then(|it| self.path(it)),
             refresh: self.millis(name("sasl.oauthbearer.jwks.endpoint.refresh.ms")),
             max_age: self.millis(name("sasl.oauthbearer.jwks.max.age.ms")),
             rules: self.token_rules(listener),
+            discovers_issuer: false,
             keys: self.key_source(url)?,
-        })
+        };
+        Some(self.require_issuer_and_audience(listener, tokens))
+    }
+
+    /// A provider may sign the tokens of other tenants and other services with the same keys.
+    fn require_issuer_and_audience(&mut self, listener: &ListenerName, tokens: TokensConfig) -> TokensConfig {
+        let is_waived = |waiver| self.boolean(self.name_for(listener, waiver)) == Some(true);
+        let lacks_issuer = tokens.rules.issuer.is_none() && !is_waived(ISSUER_WAIVER);
+        let lacks_audience = tokens.rules.audiences.is_empty() && !is_waived(AUDIENCE_WAIVER);
+        let discovers_issuer = lacks_issuer && DISCOVERY_PATHS.iter().any(|path| tokens.keys.contains(path));
+        let url = self.name_for(listener, JWKS_URL);
+        let beside_url =
+            |name: &str| if url == JWKS_URL { name.to_owned() } else { names::for_listener(listener, name) };
+        for (is_missing, what, claim, name, waiver) in [
+            (lacks_issuer && !discovers_issuer, "of any issuer", "iss", ISSUER, ISSUER_WAIVER),
+            (lacks_audience, "that are meant for any service", "aud", AUDIENCE, AUDIENCE_WAIVER),
+        ] {
+            if is_missing {
+                let advice = format!(
+                    "set `{}` to the claim `{claim}` of your tokens, or waive that check with `{} = true`",
+                    beside_url(name),
+                    beside_url(waiver)
+                );
+                self.reject(
+                    url,
+                    format!("tokens {what} would be accepted if these keys have signed them"),
+                    advice,
+                );
+            }
+        }
+        TokensConfig { discovers_issuer, ..tokens }
     }
 
     fn token_rules(&self, listener: &ListenerName) -> TokenRules {
         let name = |name| self.name_for(listener, name);
-        let audiences = self.list(name("sasl.oauthbearer.expected.audience"));
+        let audiences = self.list(name(AUDIENCE));
         let prefixes =
             self.values.keys().filter(|name| name.ends_with(PREFIX)).filter_map(|name| self.text(name));
         TokenRules {
@@ -65,6 +105,7 @@ impl ConfigBuilder {
             clock_skew: Duration::from_secs(self.unsigned(name("sasl.oauthbearer.clock.skew.seconds"))),
             prefix: self.text(name(PREFIX)).unwrap_or_default(),
             foreign_prefixes: prefixes.filter(|prefix| !prefix.is_empty()).collect(),
+            node_names: Vec::new(),
         }
     }
 

@@ -104,7 +104,8 @@ pub(super) fn read_client_auth(draft: &mut Draft, listener: &ListenerName) {
     draft.take(&variable);
 }
 
-/// The users that the image creates on a SASL listener. `has_defaults` adds its default user if the variables name none.
+/// The users that the image creates on a SASL listener. `has_defaults` says that it would create its default user if
+/// the variables name none.
 pub(super) fn users(draft: &mut Draft, is_inter_broker: bool, has_defaults: bool) -> Passwords {
     let mut users = read_users(draft, "client.users", "client.passwords");
     users.extend(read_users(draft, "broker.user", "broker.password"));
@@ -112,7 +113,9 @@ pub(super) fn users(draft: &mut Draft, is_inter_broker: bool, has_defaults: bool
         users.extend(read_users(draft, "inter.broker.user", "inter.broker.password"));
     }
     if has_defaults && users.is_empty() {
-        users.insert(DEFAULT_USER.to_owned(), DEFAULT_PASSWORD.to_owned());
+        let problem =
+            format!("is missing, and the well-known password of the user `{DEFAULT_USER}` is not added");
+        draft.refuse("KAFKA_CLIENT_PASSWORDS", problem, "set it to a password of your own");
     }
     let warning = "a SASL listener accepts the default password of Bitnami's image: set KAFKA_CLIENT_PASSWORDS and \
                    KAFKA_INTER_BROKER_PASSWORD";
@@ -149,10 +152,11 @@ fn read_users(draft: &mut Draft, names_key: &str, passwords_key: &str) -> Passwo
         items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
     };
     let names = items(names_key, DEFAULT_USER);
-    let passwords = items(passwords_key, DEFAULT_PASSWORD);
+    let passwords = items(passwords_key, "");
     if names.len() != passwords.len() {
         let problem = format!("names {} users, but there are {} passwords", names.len(), passwords.len());
-        draft.refuse(names_key, problem, "give each user one password in KAFKA_CLIENT_PASSWORDS");
+        let variable = format!("KAFKA_{}", passwords_key.replace('.', "_").to_ascii_uppercase());
+        draft.refuse(names_key, problem, format!("give each user one password in {variable}"));
     }
     names.into_iter().zip(passwords).collect()
 }

@@ -52,6 +52,17 @@ pub(super) enum Dialect {
     Bitnami,
 }
 
+impl Dialect {
+    pub fn spelling(self, name: &str) -> String {
+        let variable = name.replace('_', "__").replace('.', "_").to_ascii_uppercase();
+        match self {
+            Self::File => name.to_owned(),
+            Self::Apache => format!("KAFKA_{variable}"),
+            Self::Bitnami => format!("KAFKA_CFG_{variable}"),
+        }
+    }
+}
+
 pub(super) struct Draft {
     origin: String,
     pub dialect: Dialect,
@@ -130,12 +141,7 @@ impl Draft {
 
     /// How the user would write a property in this setup.
     pub fn spelling(&self, name: &str) -> String {
-        let variable = name.replace('_', "__").replace('.', "_").to_ascii_uppercase();
-        match self.dialect {
-            Dialect::File => name.to_owned(),
-            Dialect::Apache => format!("KAFKA_{variable}"),
-            Dialect::Bitnami => format!("KAFKA_CFG_{variable}"),
-        }
+        self.dialect.spelling(name)
     }
 
     /// An error about a property, at the place where it is set.

@@ -29,12 +29,14 @@ mod values;
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use vltava_client_config::java_properties;
 
 use self::draft::{Draft, Source};
 use self::values::TranslatedProperty;
 use super::error::{ConfigError, ConfigErrors};
+use super::security::KafkaSyntax;
 use super::source::RawProperty;
 use super::{Config, Environment, build};
 
@@ -134,12 +136,19 @@ impl KafkaSetup<'_> {
         let mut has_inferred_quorum = false;
         let mut supplied_listeners = Vec::new();
         let mut formation_conflict = None;
+        let mut syntax = None;
         let credentials = match topology::read(&mut draft, self) {
             Ok(topology) => {
                 has_inferred_quorum = topology.has_inferred_quorum;
                 users::translate(&mut draft, self, &topology);
                 let credentials = node_security::supply(&mut draft, self, &topology);
                 topology.write(&mut draft);
+                let dialect = draft.dialect;
+                syntax = Some(KafkaSyntax {
+                    spell: Rc::new(move |name| dialect.spelling(name)),
+                    protocols: topology.protocols,
+                    controller: topology.controller.name,
+                });
                 supplied_listeners = topology.supplied_listeners;
                 formation_conflict = topology.formation_conflict;
                 credentials
@@ -154,7 +163,7 @@ impl KafkaSetup<'_> {
             return Err(ConfigErrors(draft.errors));
         }
         self.drop_conflicting_bounds(&mut properties, &mut draft.warnings);
-        let mut config = self.build(&properties)?;
+        let mut config = self.build(&properties, syntax.as_ref())?;
         config.is_translated = true;
         // These refuse only a node without data.
         config.identity_conflicts.extend(unfilled_log_dirs.into_iter().chain(formation_conflict));
@@ -192,11 +201,11 @@ impl KafkaSetup<'_> {
 
     /// A bound that replaces a value must not prevent a start that would succeed with the default.
     fn drop_conflicting_bounds(&self, properties: &mut Vec<TranslatedProperty>, warnings: &mut Vec<String>) {
-        if properties.iter().any(|it| it.replaces.is_some()) && self.build(properties).is_err() {
+        if properties.iter().any(|it| it.replaces.is_some()) && self.build(properties, None).is_err() {
             let bounds: Vec<_> = properties.extract_if(.., |it| it.replaces.is_some()).collect();
             for bound in bounds {
                 properties.push(bound);
-                if self.build(properties).is_err() {
+                if self.build(properties, None).is_err() {
                     warnings.extend(properties.pop().and_then(|it| it.range_warning(false)));
                 }
             }
@@ -204,7 +213,11 @@ impl KafkaSetup<'_> {
         warnings.extend(properties.iter().filter_map(|it| it.range_warning(true)));
     }
 
-    fn build(&self, properties: &[TranslatedProperty]) -> Result<Config, ConfigErrors> {
+    fn build(
+        &self,
+        properties: &[TranslatedProperty],
+        syntax: Option<&KafkaSyntax>,
+    ) -> Result<Config, ConfigErrors> {
         let entries = properties.iter().map(|property| RawProperty {
             key: property.name.to_owned(),
             value: property.setting.clone(),
@@ -212,8 +225,14 @@ impl KafkaSetup<'_> {
         });
         // The variables are among the properties already.
         let environment = Environment { memory: self.environment.memory, variables: Vec::new() };
-        let built =
-            build::from_entries(&self.origin, &self.working_dir, entries.collect(), Vec::new(), &environment);
+        let built = build::from_entries(
+            &self.origin,
+            &self.working_dir,
+            entries.collect(),
+            Vec::new(),
+            &environment,
+            syntax,
+        );
         built.map_err(|ConfigErrors(mut errors)| {
             for error in &mut errors {
                 let property = properties.iter().find(|property| error.key.as_deref() == Some(property.name));

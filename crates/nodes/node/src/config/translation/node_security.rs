@@ -85,7 +85,7 @@ pub(super) fn supply(
         draft.set_default("console.enable", "false");
     }
 
-    let entries = topology.endpoints.iter().map(|endpoint| {
+    let entries = topology.endpoints.iter().filter_map(|endpoint| {
         let protocol = match &endpoint.name {
             ListenerName::Grpc if supplies_tls && broker.protocol.has_logins() => SecurityProtocol::SaslSsl,
             ListenerName::Grpc | ListenerName::Controller if supplies_tls => SecurityProtocol::Ssl,
@@ -94,7 +94,9 @@ pub(super) fn supply(
             }
             _ => endpoint.protocol,
         };
-        format!("{}:{}", endpoint.name, protocol.as_str())
+        let is_default =
+            protocol == SecurityProtocol::Plaintext && !topology.has_chosen_protocol(&endpoint.name);
+        (!is_default).then(|| format!("{}:{}", endpoint.name, protocol.as_str()))
     });
     draft.set(PROTOCOLS, entries.collect::<Vec<_>>());
     if controller.name != ListenerName::Controller {
@@ -220,9 +222,14 @@ fn principal(draft: &mut Draft, setup: &KafkaSetup<'_>, file: &Path) -> String {
 fn require_node_certificates(draft: &mut Draft) {
     for listener in &NODE_LISTENERS {
         draft.set_default(&for_listener(listener, MAPPING_RULES), "DEFAULT");
-        draft.set_default(&for_listener(listener, CLIENT_AUTH), "requested");
     }
-    draft.set(&for_listener(&ListenerName::Controller, CLIENT_AUTH), "required");
+    for listener in [ListenerName::Grpc, ListenerName::Http] {
+        draft.set_default(&for_listener(&listener, CLIENT_AUTH), "requested");
+    }
+    // That is its default. Written out, it would count as the operator's choice of authentication.
+    if draft.has(&draft.name_for(&ListenerName::Controller, CLIENT_AUTH)) {
+        draft.set(&for_listener(&ListenerName::Controller, CLIENT_AUTH), "required");
+    }
 }
 
 /// Lets the users of the inter-broker listener authenticate on GRPC and HTTP.

@@ -556,6 +556,8 @@ fn the_truststore_of_an_identity_provider_is_taken_from_the_jaas_options() {
     let text = format!(
         "{KRAFT}{SASL}sasl.enabled.mechanisms=OAUTHBEARER\n\
          listener.name.external.oauthbearer.sasl.oauthbearer.jwks.endpoint.url=https://id/keys\n\
+         listener.name.external.oauthbearer.sasl.oauthbearer.expected.issuer=id\n\
+         listener.name.external.oauthbearer.sasl.oauthbearer.allow.unverified.audience=true\n\
          listener.name.external.oauthbearer.sasl.jaas.config=OAuthBearerLoginModule required \
          ssl.truststore.location='/id.pem' clientSecret=hunter2;"
     );

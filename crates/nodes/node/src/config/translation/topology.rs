@@ -50,6 +50,8 @@ pub(super) struct Topology {
     pub formation_conflict: Option<ConfigError>,
     /// The listeners of the translated node.
     pub endpoints: Vec<Endpoint>,
+    /// Whether the setup names the controllers' listener of this node.
+    has_named_controller: bool,
     /// Those of `GRPC` and `HTTP` that the setup does not name.
     pub supplied_listeners: Vec<ListenerName>,
     /// `None` on a node that is not a broker.
@@ -63,6 +65,19 @@ impl Topology {
     /// Whether this node is a whole cluster.
     pub fn is_single_node(&self) -> bool {
         self.roles == Roles::Both && matches!(self.voters.as_slice(), [voter] if voter.id == self.node_id)
+    }
+
+    /// Whether the setup says which protocol a listener of the translated node has. One that it does not name inherits that
+    /// choice from the inter-broker listener.
+    pub fn has_chosen_protocol(&self, name: &ListenerName) -> bool {
+        let is_written = |name: &ListenerName| {
+            self.protocols.contains_key(name) || SecurityProtocol::parse(name.as_str()).is_some()
+        };
+        let is_controller = *name == ListenerName::Controller;
+        let is_supplied =
+            if is_controller { !self.has_named_controller } else { self.supplied_listeners.contains(name) };
+        is_written(if is_controller { &self.controller.name } else { name })
+            || (is_supplied && self.inter_broker.as_ref().is_some_and(|it| is_written(&it.name)))
     }
 
     /// Leaves the protocol map to `node_security`.
@@ -166,6 +181,7 @@ pub(super) fn read(draft: &mut Draft, setup: &KafkaSetup<'_>) -> Result<Topology
         has_inferred_quorum,
         formation_conflict,
         endpoints,
+        has_named_controller: own_controller.is_some(),
         supplied_listeners,
         inter_broker,
         controller,

@@ -132,8 +132,12 @@ fn translate_users(
             || draft.has(&draft.name_for(listener, USERS))
             || draft.has("first.user.name")
             || jaas_keys(endpoint).any(|key| draft.has(&key));
-        let has_defaults =
-            bitnami::is_its_setup(setup) && !has_named_users && topology.protocols.contains_key(listener);
+        let mechanisms = draft.list(&for_listener(listener, MECHANISMS));
+        let has_passwords = has_plain || mechanisms.iter().any(|it| it.starts_with("SCRAM"));
+        let has_defaults = bitnami::is_its_setup(setup)
+            && has_passwords
+            && !has_named_users
+            && topology.protocols.contains_key(listener);
         users.extend(bitnami::users(draft, is_inter_broker, has_defaults));
     }
     if draft.text(&key).is_some_and(|text| !text.is_ascii()) {

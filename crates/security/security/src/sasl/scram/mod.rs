@@ -21,7 +21,7 @@ use std::ops::RangeInclusive;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use vltava_model::access::{ScramCredential, ScramMechanism};
+use vltava_model::access::{ScramCredential, ScramKeys, ScramMechanism};
 
 use super::MAX_PASSWORD;
 
@@ -128,8 +128,11 @@ fn to_credential(
         mechanism,
         salt,
         iterations,
-        stored_key: Bytes::copy_from_slice(&keys.stored),
-        server_key: Bytes::copy_from_slice(&keys.server),
+        keys: ScramKeys {
+            stored: Bytes::copy_from_slice(&keys.stored),
+            server: Bytes::copy_from_slice(&keys.server),
+        },
+        old: None,
     }
 }
 

@@ -6,7 +6,7 @@ use super::Nonce;
 use super::keys::{Hash, is_proof};
 use super::messages::{ClientFinal, ClientFirst, ServerFinal, ServerFirst, signed, text};
 use crate::sasl::MalformedMessage;
-use crate::sasl::exchange::{LoginFailure, Users, may_act_as};
+use crate::sasl::exchange::{ExchangeStep, LoginFailure, PasswordId, Proof, Users, may_act_as};
 use crate::sasl::passwords::{CredentialLookup, PasswordVerifier};
 
 /// A server that has sent its challenge.
@@ -46,8 +46,8 @@ pub(in crate::sasl) fn challenge(
 }
 
 impl AwaitingProof {
-    /// Processes the client's last message, and returns the user's name and the server's last message.
-    pub fn finish(self, message: &[u8]) -> Result<(String, Vec<u8>), LoginFailure> {
+    /// Processes the client's last message.
+    pub fn finish(self, message: &[u8]) -> Result<ExchangeStep, LoginFailure> {
         let last = ClientFinal::parse(text(message)?)?;
         if last.header != self.header.as_bytes() {
             return Err(MalformedMessage("its header is not that of the first message").into());
@@ -61,10 +61,14 @@ impl AwaitingProof {
         let credential = &self.user.credential;
         let hash = Hash::of(credential.mechanism);
         let exchange = signed(&self.client_first_bare, &self.server_first, last.without_proof);
-        let proven = is_proof(hash, &credential.stored_key, &exchange, &last.proof);
-        self.user.admit(proven, &self.name)?;
-        let signature = hash.sign(&credential.server_key, exchange.as_bytes());
-        Ok((self.name, ServerFinal::write(signature.as_ref()).into_bytes()))
+        let keys = self.user.admit(|stored| is_proof(hash, stored, &exchange, &last.proof), &self.name)?;
+        let signature = hash.sign(&keys.server, exchange.as_bytes());
+        Ok(ExchangeStep::Done {
+            response: ServerFinal::write(signature.as_ref()).into_bytes(),
+            session_lifetime: None,
+            proof: Proof::Password(PasswordId::of(keys)),
+            name: self.name,
+        })
     }
 }
 

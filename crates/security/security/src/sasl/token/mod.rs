@@ -12,6 +12,7 @@ use serde_json::{Map, Value};
 use super::claims::{Claims, find_claim};
 use super::jwks::Jwks;
 use super::{MAX_NAME, excerpt};
+use crate::principal::Principal;
 
 #[cfg(test)]
 mod tests;
@@ -27,8 +28,7 @@ pub struct TokenVerifier {
 /// The requirements for a token.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct TokenRules {
-    /// `sasl.oauthbearer.expected.audience`: the token has to be for one of these. If this is empty, a token
-    /// that names an audience is refused, because it is not for us.
+    /// `sasl.oauthbearer.expected.audience`: the token has to be for one of these. Empty for any audience.
     pub audiences: Vec<String>,
     /// `sasl.oauthbearer.expected.issuer`; `None` for any issuer.
     pub issuer: Option<String>,
@@ -42,6 +42,8 @@ pub struct TokenRules {
     pub prefix: String,
     /// The prefixes of the other issuers, with which no name of this one may begin.
     pub foreign_prefixes: Vec<String>,
+    /// The names to which the nodes' certificates are mapped.
+    pub node_names: Vec<String>,
 }
 
 impl Default for TokenRules {
@@ -54,6 +56,7 @@ impl Default for TokenRules {
             clock_skew: Duration::from_secs(30),
             prefix: String::new(),
             foreign_prefixes: Vec::new(),
+            node_names: Vec::new(),
         }
     }
 }
@@ -98,6 +101,11 @@ pub enum TokenError {
     Audience(Vec<String>),
     #[error("its claim {0:?} is not a valid user name")]
     Subject(String),
+    #[error(
+        "its user name {0:?} is reserved for a certificate or an anonymous client: choose another \
+         sasl.oauthbearer.sub.claim.name, or set sasl.oauthbearer.principal.prefix"
+    )]
+    ReservedSubject(String),
     #[error(
         "its claim {0:?} is missing, too long or not a list of groups, and an ACL denies access to a group"
     )]
@@ -144,8 +152,7 @@ impl TokenRules {
 
         let audiences = claims.get("aud").map(texts).unwrap_or_default();
         let is_for_us = audiences.iter().any(|audience| self.audiences.iter().any(|own| own == audience));
-        let is_for_all = self.audiences.is_empty() && !claims.contains_key("aud");
-        if !is_for_us && !is_for_all {
+        if !is_for_us && !self.audiences.is_empty() {
             return Err(TokenError::Audience(audiences.into_iter().map(excerpt).collect()));
         }
 
@@ -153,11 +160,14 @@ impl TokenRules {
         if subject.trim().is_empty() || subject.len() > MAX_NAME || self.is_foreign(subject) {
             return Err(TokenError::Subject(self.subject_claim.clone()));
         }
-        Ok(Token {
-            subject: format!("{}{subject}", self.prefix),
-            claims: Claims::new(document, self),
-            expires,
-        })
+        let subject = format!("{}{subject}", self.prefix);
+        if is_distinguished_name(&subject)
+            || self.node_names.contains(&subject)
+            || subject == Principal::anonymous().name()
+        {
+            return Err(TokenError::ReservedSubject(excerpt(&subject)));
+        }
+        Ok(Token { subject, claims: Claims::new(document, self), expires })
     }
 
     /// Checks the times of a token, and returns its expiration.
@@ -181,6 +191,14 @@ impl TokenRules {
         seconds(claims, "iat")?;
         Ok(UNIX_EPOCH + Duration::from_secs(expires.unsigned_abs()))
     }
+}
+
+/// Whether a name begins like a certificate's subject, with an attribute's name or number and its value.
+fn is_distinguished_name(name: &str) -> bool {
+    // The padding of base 64 has no value after it.
+    let Some((attribute, _)) = name.trim_end_matches('=').split_once('=') else { return false };
+    attribute.bytes().all(|byte| byte.is_ascii_alphabetic())
+        || attribute.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.')
 }
 
 /// Reads a time in seconds since 1970, perhaps with a fraction.

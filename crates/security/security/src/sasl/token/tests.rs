@@ -64,8 +64,24 @@ fn a_token_for_somebody_else_is_refused() {
     );
     assert_eq!(audience(&["vltava"], json!({})), Err(TokenError::Audience(vec![])));
     assert_eq!(audience(&[], json!({})), Ok(()));
-    assert_eq!(audience(&[], json!({ "aud": "mail" })), Err(TokenError::Audience(vec!["mail".into()])));
-    assert_eq!(audience(&[], json!({ "aud": 1 })), Err(TokenError::Audience(vec![])));
+    assert_eq!(audience(&["vltava"], json!({ "aud": 1 })), Err(TokenError::Audience(vec![])));
+    assert_eq!(audience(&[], json!({ "aud": "mail" })), Ok(()), "the check is waived");
+}
+
+#[test]
+fn a_subject_never_becomes_the_principal_of_a_certificate() {
+    let name = |prefix: &str, subject: &str| {
+        let rules =
+            TokenRules { prefix: prefix.into(), node_names: vec!["node".into()], ..TokenRules::default() };
+        check(rules, json!({ "sub": subject })).map(|token| token.subject)
+    };
+    for reserved in ["CN=admin", "OU=a,O=b", "cn=admin", "1.2.840.113549.1.9.1=#16", "node", "ANONYMOUS"] {
+        assert_eq!(name("", reserved), Err(TokenError::ReservedSubject(reserved.into())));
+        assert_eq!(name("x:", reserved), Ok(format!("x:{reserved}")));
+    }
+    for usual in ["admin", "YWxpY2U=", "QUJD==", "a+b=c@example.com"] {
+        assert_eq!(name("", usual).as_deref(), Ok(usual));
+    }
 }
 
 #[test]
