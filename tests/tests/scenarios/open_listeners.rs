@@ -34,6 +34,8 @@ enum Setting {
 use Setting::*;
 
 const NAMES: [&str; 4] = ["KAFKA", "GRPC", "CONTROLLER", "SCHEMA_REGISTRY"];
+/// For commands that connect to nobody.
+const NO_SERVER: &str = "127.0.0.1:1";
 const CONTROLLER: usize = 2;
 const SETTINGS: [&[Setting]; 4] = [
     &[Nothing, Plaintext, Tls, TlsForAnybody, Certificates, Passwords, PasswordsOverTls],
@@ -82,7 +84,7 @@ impl Combination {
             });
             all.push(Self { settings, has_authorizer: index % 2 == 0, is_toml: index % 4 < 2 });
         }
-        // A Kafka file without an entry for GRPC leaves the security of GRPC and CONTROLLER to the node: see `kafka_setups`.
+        // A Kafka file without an entry for GRPC leaves its security to the translation, whose unit tests cover that.
         all.retain(|it| it.is_toml || it.settings[1] != Nothing);
         // Nodes use TLS on both of their listeners, or on neither.
         all.retain(|it| it.settings[1].has_tls() == it.settings[CONTROLLER].has_tls());
@@ -161,6 +163,7 @@ impl Combination {
         }
         let line = |(name, values): (String, Vec<String>)| match (self.is_toml, &*values) {
             (false, _) => format!("{name}={}\n", values.join(",")),
+            (true, [one]) if one == "1" || one == "true" => format!("{name} = {one}\n"),
             (true, [one]) => format!("{name} = {one:?}\n"),
             (true, _) => format!("{name} = {values:?}\n"),
         };
@@ -201,8 +204,12 @@ fn with_remedy(text: &str, remedy: &str) -> String {
 #[test]
 fn a_config_is_refused_with_two_remedies_or_its_ports_do_what_it_says() {
     let dir = tempfile::tempdir().unwrap();
-    cli::run("", &["security", "init", "--hosts", "127.0.0.1", "--dir", dir.path().to_str().unwrap()], b"")
-        .ok();
+    cli::run(
+        NO_SERVER,
+        &["security", "init", "--hosts", "127.0.0.1", "--dir", dir.path().to_str().unwrap()],
+        b"",
+    )
+    .ok();
     let mut accepted = Vec::new();
     for combination in Combination::all() {
         let text = combination.text([9092, 7092, 7093, 8081, 8092]);
@@ -216,7 +223,8 @@ fn a_config_is_refused_with_two_remedies_or_its_ports_do_what_it_says() {
             let repaired = with_remedy(&text, remedy);
             assert_eq!(combination.check(repaired.clone()), Ok(()), "{error}\n{repaired}");
         }
-        let on_loopback = text.replace("0.0.0.0", "127.0.0.1").replace("HTTP://127.0.0.1", "HTTP://0.0.0.0");
+        let on_loopback =
+            text.replace("0.0.0.0", "127.0.0.1").replacen("HTTP://127.0.0.1", "HTTP://0.0.0.0", 1);
         assert_eq!(combination.check(on_loopback), Ok(()), "{text}");
     }
     // Enough nodes that any two settings which are accepted together have run together.
@@ -238,7 +246,7 @@ fn assert_ports(certificates: &Path, combination: Combination) {
     let file = if combination.is_toml { "node.toml" } else { "server.properties" };
     fs::write(dir.path().join(file), combination.text(ports)).unwrap();
     let log = dir.path().join("log");
-    let mut command = cli::command("", &["server", "--config", file]);
+    let mut command = cli::command(NO_SERVER, &["server", "--config", file]);
     command.current_dir(&dir).stdout(Stdio::null()).stderr(fs::File::create(&log).unwrap());
     let _node = KillOnDrop(command.spawn().unwrap());
     let ready =

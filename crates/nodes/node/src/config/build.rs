@@ -57,7 +57,7 @@ pub(super) fn from_entries(
     environment: &Environment,
     kafka_syntax: Option<&KafkaSyntax>,
 ) -> Result<Config, ConfigErrors> {
-    variables::apply(&environment.variables, &entries, |variables| {
+    let config = variables::apply(&environment.variables, &entries, |variables| {
         let mut builder = ConfigBuilder {
             origin: origin.into(),
             base: base.into(),
@@ -65,6 +65,7 @@ pub(super) fn from_entries(
             values: BTreeMap::new(),
             variables: BTreeMap::new(),
             errors: errors.clone(),
+            security_gaps: Vec::new(),
             kafka_syntax: kafka_syntax.cloned(),
         };
         entries.iter().cloned().for_each(|entry| builder.accept(entry));
@@ -72,7 +73,15 @@ pub(super) fn from_entries(
         builder.check_required();
         let identity_conflicts = builder.identity_conflicts(&environment.variables);
         Ok(Config { identity_conflicts, ..builder.finish()? })
-    })
+    })?;
+    if config.security_gaps.is_empty() { Ok(config) } else { Err(ConfigErrors(config.security_gaps)) }
+}
+
+/// One value may be wrong for several listeners.
+fn add_once(errors: &mut Vec<ConfigError>, error: ConfigError) {
+    if !errors.contains(&error) {
+        errors.push(error);
+    }
 }
 
 /// The values read so far, and all errors in them.
@@ -86,6 +95,7 @@ pub(super) struct ConfigBuilder {
     /// For values from environment variables, the names of these.
     variables: BTreeMap<&'static str, String>,
     errors: Vec<ConfigError>,
+    security_gaps: Vec<ConfigError>,
     /// `None` for TOML.
     pub(super) kafka_syntax: Option<KafkaSyntax>,
 }
@@ -132,19 +142,32 @@ impl ConfigBuilder {
     }
 
     fn report(&mut self, key: Option<&str>, line: Option<usize>, value_error: ValueError) {
+        let error = self.error(key, line, value_error);
+        add_once(&mut self.errors, error);
+    }
+
+    fn error(&self, key: Option<&str>, line: Option<usize>, value_error: ValueError) -> ConfigError {
         let line = line.or_else(|| key.and_then(|key| self.values.get(key)).and_then(|(_, line)| *line));
         let variable = key.and_then(|key| self.variables.get(key));
-        let error = ConfigError {
+        ConfigError {
             origin: variable.unwrap_or(&self.origin).clone(),
             line,
             key: key.map(str::to_owned),
             problem: value_error.problem,
             advice: value_error.advice,
-        };
-        // One value may be wrong for several listeners.
-        if !self.errors.contains(&error) {
-            self.errors.push(error);
         }
+    }
+
+    /// Prevents the start without making a value invalid. An invalid environment variable can be ignored, which would
+    /// leave the node with even less protection.
+    pub(super) fn report_security_gap(
+        &mut self,
+        key: &'static str,
+        problem: impl Into<String>,
+        advice: String,
+    ) {
+        let error = self.error(Some(key), None, ValueError::new(problem, advice));
+        add_once(&mut self.security_gaps, error);
     }
 
     pub(super) fn reject(
@@ -260,6 +283,7 @@ impl ConfigBuilder {
             cluster_id: self.cluster_id(),
             cluster_id_text: self.text("cluster.id.text"),
             identity_conflicts: Vec::new(),
+            security_gaps: std::mem::take(&mut self.security_gaps),
             rack: self.text("broker.rack").filter(|rack| !rack.is_empty()),
             needs_registry_port: true,
             needs_kafka_port: self.values.contains_key("listeners"),

@@ -172,6 +172,8 @@ pub struct Config {
     /// Signs that this is not the node that was meant, such as variables that contradict the file. They prevent the start
     /// of a node without data.
     pub identity_conflicts: Vec<ConfigError>,
+    /// Empty in a config that has been accepted.
+    security_gaps: Vec<ConfigError>,
     /// The values that were set, for [`Self::effective_properties`].
     explicit: BTreeMap<&'static str, ExplicitValue>,
 }

@@ -354,12 +354,14 @@ fn the_schema_registry_needs_its_own_listener_on_a_broker() {
     assert_eq!(with("").unwrap().advertised.get(&name).unwrap().to_string(), "h:8081");
     let error = with("process.roles = [\"controller\"]").unwrap_err().to_string();
     assert!(error.contains("SCHEMA_REGISTRY listener, and this node is not a broker"), "{error}");
-    for (secured, warning) in [("KAFKA", "without authentication"), ("SCHEMA_REGISTRY", "HTTP has no SCRAM")]
-    {
-        let map = format!("listener.security.protocol.map = [\"{secured}:SASL_PLAINTEXT\"]");
-        let warnings = with(&format!("{map}\nsasl.enabled.mechanisms = \"SCRAM-SHA-512\"")).unwrap().warnings;
-        assert!(warnings.concat().contains(warning), "{warnings:?}");
-    }
+    let error = with("listener.security.protocol.map = 'KAFKA:SASL_PLAINTEXT,GRPC:PLAINTEXT'")
+        .unwrap_err()
+        .to_string();
+    assert!(error.contains("could use SCHEMA_REGISTRY without credentials"), "{error}");
+    let map =
+        "listener.security.protocol.map = 'SCHEMA_REGISTRY:SASL_PLAINTEXT,KAFKA:PLAINTEXT,GRPC:PLAINTEXT'";
+    let warnings = with(&format!("{map}\nsasl.enabled.mechanisms = \"SCRAM-SHA-512\"")).unwrap().warnings;
+    assert!(warnings.concat().contains("HTTP has no SCRAM"), "{warnings:?}");
 }
 
 #[test]

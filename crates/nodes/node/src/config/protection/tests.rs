@@ -6,11 +6,11 @@ use crate::config::variables::ALLOW_IGNORED;
 use crate::config::{Config, ConfigErrors, Environment, build};
 
 const IMAGE: &str = include_str!("../../../../../../deploy/container/node.toml");
-const SASL: &str = "listener.security.protocol.map = 'KAFKA:SASL_PLAINTEXT'";
+const SASL: &str = "listener.security.protocol.map = 'KAFKA:SASL_PLAINTEXT,GRPC:PLAINTEXT'";
 const TLS: &str = "listener.security.protocol.map = 'KAFKA:SSL'\nssl.keystore.location = 'node.pem'";
 const ACLS: &str = "authorizer.class.name = 'StandardAuthorizer'\nsuper.users = 'User:ANONYMOUS'\n\
                     allow.everyone.if.no.acl.found = true";
-const TOKENS: &str = "listener.security.protocol.map = 'KAFKA:SASL_PLAINTEXT'\n\
+const TOKENS: &str = "listener.security.protocol.map = 'KAFKA:SASL_PLAINTEXT,GRPC:PLAINTEXT'\n\
                       sasl.oauthbearer.jwks.endpoint.url = 'keys'\nsasl.oauthbearer.expected.audience = 'a,b'\n\
                       sasl.oauthbearer.allow.unverified.issuer = true";
 
@@ -72,6 +72,17 @@ fn missing_protection_prevents_the_start_unless_the_switch_is_set() {
 }
 
 #[test]
+fn the_switch_does_not_drop_a_variable_that_leaves_a_gap() {
+    for (variables, gap) in [
+        ("MAP=KAFKA:SASL_PLAINTEXT", "could use GRPC without credentials"),
+        ("SASL_OAUTHBEARER_JWKS_ENDPOINT_URL=https://id/keys", "tokens of any issuer"),
+    ] {
+        let error = load("", variables, "true").map(drop).unwrap_err().to_string();
+        assert!(error.contains(gap), "{error}");
+    }
+}
+
+#[test]
 fn unrelated_and_satisfied_variables_do_not_prevent_the_start() {
     for (file, variables) in [
         ("", "SSL_SERVICE_HOST=h SSL_SERVICE_PORT_TLS=1 SSL_PORT=tcp://h:1 SASL_PORT_9093_TCP_PROTO=tcp"),
@@ -82,7 +93,7 @@ fn unrelated_and_satisfied_variables_do_not_prevent_the_start() {
         ("", "SSL_KEYFILE=a SSL_CHECK_HOSTNAME=true SASL_SCRAM_USERNAME=b"),
         ("", "SSL_ENABLED=0 SASL_PLAIN_USERNAME=a SSL_VERIFY=true SSL_NAME=/app/kafka-ssl"),
         ("", "AUTHORIZER_CLASS_NAME= SSL_ENABLED=false SSL_CLIENT_AUTH=NONE"),
-        ("", "MAP=KAFKA:SASL_PLAINTEXT SASL_ENABLED_MECHANISMS=PLAIN"),
+        ("", "MAP=KAFKA:SASL_PLAINTEXT,GRPC:PLAINTEXT SASL_ENABLED_MECHANISMS=PLAIN"),
         (SASL, "LISTENERS=A://:9092 MAP=A:SASL_PLAINTEXT LISTENER_NAME_A_PLAIN_SASL_JAAS_CONFIG=x"),
         (SASL, "MAP=KAFKA:PLAINTEXT"),
         (TLS, "LISTENERS=SSL://:9094 SSL_KEYSTORE_FILENAME=a.jks SSL_ENABLED_PROTOCOLS=TLSv1.2,TLSv1.3"),

@@ -92,13 +92,18 @@ impl ConfigBuilder {
         let truststore = self.truststore(listener);
         let (client_auth, key) = self.client_auth(listener, protocol);
         if client_auth != ClientAuth::None && truststore.is_none() {
-            let mut advice =
-                "set `ssl.truststore.location` to a PEM file with those of their authorities".to_owned();
-            if *listener == ListenerName::Controller && !self.has_client_auth(listener) {
-                advice +=
-                    ", or admit anybody there with `listener.name.controller.ssl.client.auth = \"none\"`";
+            let problem = "clients' certificates can't be checked without a truststore";
+            let advice = "set `ssl.truststore.location` to a PEM file with those of their authorities";
+            if self.has_client_auth(listener) || *listener != ListenerName::Controller {
+                self.reject(key, problem, advice);
+            } else {
+                let opening = "listener.name.controller.ssl.client.auth = \"none\"";
+                self.report_security_gap(
+                    key,
+                    problem,
+                    format!("{advice}, or admit anybody to CONTROLLER with `{opening}`"),
+                );
             }
-            self.reject(key, "clients' certificates can't be checked without a truststore", advice);
         }
         let plaintext_too = self.accepts_plaintext(listener);
         if plaintext_too {

@@ -67,7 +67,7 @@ impl ConfigBuilder {
             self.lines(self.closing_remedy(&open, security)),
             self.lines(opening_remedy(&open, security)).trim_end()
         );
-        self.reject(PROTOCOLS, problem, advice);
+        self.report_security_gap(PROTOCOLS, problem, advice);
     }
 
     /// A controller's default does not count, because a config that only encrypts gets it too.

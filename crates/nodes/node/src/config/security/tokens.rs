@@ -66,8 +66,8 @@ impl ConfigBuilder {
     /// A provider may sign the tokens of other tenants and other services with the same keys.
     fn require_issuer_and_audience(&mut self, listener: &ListenerName, tokens: TokensConfig) -> TokensConfig {
         let is_waived = |waiver| self.boolean(self.name_for(listener, waiver)) == Some(true);
-        let lacks_issuer = tokens.rules.issuer.is_none() && !is_waived(ISSUER_WAIVER);
-        let lacks_audience = tokens.rules.audiences.is_empty() && !is_waived(AUDIENCE_WAIVER);
+        let lacks_issuer = !is_waived(ISSUER_WAIVER) && tokens.rules.issuer.is_none();
+        let lacks_audience = !is_waived(AUDIENCE_WAIVER) && tokens.rules.audiences.is_empty();
         let discovers_issuer = lacks_issuer && DISCOVERY_PATHS.iter().any(|path| tokens.keys.contains(path));
         let url = self.name_for(listener, JWKS_URL);
         let beside_url =
@@ -82,7 +82,7 @@ impl ConfigBuilder {
                     beside_url(name),
                     beside_url(waiver)
                 );
-                self.reject(
+                self.report_security_gap(
                     url,
                     format!("tokens {what} would be accepted if these keys have signed them"),
                     advice,

@@ -78,6 +78,16 @@ pub(super) fn supply(
             draft.set(&for_listener(&listener, CLIENT_AUTH), "required");
         }
     }
+    let grpc = ListenerName::Grpc;
+    let is_open_by_choice =
+        broker.protocol == SecurityProtocol::Plaintext && topology.has_chosen_protocol(&broker.name);
+    if supplies_tls
+        && is_open_by_choice
+        && topology.roles.broker()
+        && !draft.has(&draft.name_for(&grpc, CLIENT_AUTH))
+    {
+        draft.set(&for_listener(&grpc, CLIENT_AUTH), "none");
+    }
     let has_open_metrics = !broker.needs_authentication() && !restricts_anonymous;
     draft.set_default("metrics.anonymous.enable", &has_open_metrics.to_string());
     let is_secured = topology.endpoints.iter().any(|it| it.protocol != SecurityProtocol::Plaintext);

@@ -451,7 +451,8 @@ fn bitnamis_users_and_directory_are_used() {
     assert_eq!(security(&config, "CLIENT").mechanisms.len(), 3);
     assert!(users(&config, "GRPC").is_empty());
     assert_eq!(effective(&config)["log.dirs"], "/bitnami/kafka/data");
-    assert!(container(SETUP).warnings.iter().any(|warning| warning.contains("default password")));
+    let chosen = container(&format!("{SETUP}KAFKA_CLIENT_PASSWORDS=bitnami"));
+    assert!(chosen.warnings.iter().any(|warning| warning.contains("default password")));
     let published = container("KAFKA_CFG_ADVERTISED_LISTENERS=PLAINTEXT://localhost:29092");
     assert!(effective(&published)["listeners"].starts_with("PLAINTEXT://:9092,"));
     let with_file = container(&format!("{SETUP}KAFKA_OPTS=-Djava.security.auth.login.config=/jaas"));
@@ -459,6 +460,28 @@ fn bitnamis_users_and_directory_are_used() {
     assert!(
         translate("", &format!("{SETUP}KAFKA_CLIENT_USERS=a,b"), true).err().unwrap().contains("2 users")
     );
+}
+
+#[test]
+fn the_added_listeners_inherit_the_choice_of_the_inter_broker_listener() {
+    let admits_anonymous = |inter_broker: &str, more: &str| {
+        let text = format!(
+            "zookeeper.connect=zk:2181\noffsets.topic.replication.factor=1\n\
+             listeners=IN://:9092,OUT://:9094\ninter.broker.listener.name=IN\nsasl.enabled.mechanisms=SCRAM-SHA-512\n\
+             listener.security.protocol.map=OUT:SASL_PLAINTEXT,IN:{inter_broker}\nssl.keystore.location=/node.pem\n\
+             ssl.truststore.location=/ca.pem\n{more}"
+        );
+        let listeners = translate(&text, "", false)?.config.security.listeners;
+        let is_open = |name| !listeners[&name].protocol.has_logins() && !listeners[&name].needs_certificate();
+        Ok::<_, String>([ListenerName::Grpc, ListenerName::Controller].map(is_open))
+    };
+    assert_eq!(admits_anonymous("PLAINTEXT", ""), Ok([true, true]));
+    assert_eq!(admits_anonymous("PLAINTEXT,CONTROLLER:SSL", ""), Ok([true, false]));
+    assert_eq!(admits_anonymous("SASL_PLAINTEXT", ""), Ok([false, false]));
+    assert_eq!(admits_anonymous("SSL", "listener.name.in.ssl.client.auth=required"), Ok([false, false]));
+    assert_eq!(admits_anonymous("SSL", "listener.name.in.ssl.client.auth=none"), Ok([true, true]));
+    let error = admits_anonymous("SSL", "").unwrap_err();
+    assert!(error.contains("\n    listener.name.in.ssl.client.auth=none"), "{error}");
 }
 
 #[test]
@@ -498,9 +521,16 @@ fn data_outside_the_volume_is_still_found_and_gets_a_warning() {
 }
 
 #[test]
-fn the_default_user_is_never_added_to_named_ones() {
+fn bitnamis_default_password_is_never_added() {
     let setup = CONFLUENT.replace("KAFKA_", "KAFKA_CFG_") + "KAFKA_INTER_BROKER_LISTENER_NAME=CLIENT\n";
-    assert_eq!(users(&container(&setup), "CLIENT"), ["user=bitnami"]);
+    for (named, variable) in [
+        ("", "KAFKA_CLIENT_PASSWORDS"),
+        ("KAFKA_CLIENT_USERS=a", "KAFKA_CLIENT_PASSWORDS"),
+        ("KAFKA_INTER_BROKER_USER=a", "KAFKA_INTER_BROKER_PASSWORD"),
+    ] {
+        let error = translate("", &format!("{setup}{named}"), true).err().unwrap();
+        assert!(error.contains(variable), "{error}");
+    }
     for named in [
         "KAFKA_CLIENT_USERS=a\nKAFKA_CLIENT_PASSWORDS=1",
         "KAFKA_INTER_BROKER_USER=a\nKAFKA_INTER_BROKER_PASSWORD=1",
