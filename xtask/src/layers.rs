@@ -196,6 +196,7 @@ const GRAPH: &[(&str, &[&str])] = &[
             "threads",
             "client",
             "metadata",
+            "node",
             "partition",
             "remote-log",
             "commitlog",

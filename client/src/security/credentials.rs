@@ -69,7 +69,7 @@ fn unusable(message: impl Into<String>) -> SecurityError {
 }
 
 /// Marked sensitive, so that neither logs nor HTTP/2's header tables keep it.
-pub(super) fn header(scheme: &str, secret: &str) -> Option<HeaderValue> {
+fn header(scheme: &str, secret: &str) -> Option<HeaderValue> {
     let mut header = HeaderValue::try_from(format!("{scheme} {secret}")).ok()?;
     header.set_sensitive(true);
     Some(header)

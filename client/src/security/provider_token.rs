@@ -25,7 +25,10 @@ impl ProviderToken {
     }
 
     pub fn header(&self) -> HeaderValue {
-        super::credentials::header("Bearer", &self.token.text).expect("a token is printable ASCII")
+        let mut header =
+            HeaderValue::try_from(format!("Bearer {}", self.token.text)).expect("a token is printable ASCII");
+        header.set_sensitive(true);
+        header
     }
 
     /// Makes a refusal retriable if another token may be accepted.

@@ -271,7 +271,6 @@ impl fmt::Debug for Access {
 
 #[cfg(test)]
 mod tests {
-    use vltava_metadata::record;
     use vltava_model::ErrorClass;
     use vltava_model::access::{Permission, ResourceType};
 
@@ -301,7 +300,7 @@ mod tests {
         let acls = [allowed.clone(), denied("10.0.0.0/8"), denied("a.example"), misspelt];
         let access = access(&[]);
         for (level, is_allowed, unmatchable) in [(Level::LOWEST, true, 3), (Level::ACL_SUBNETS, false, 2)] {
-            access.apply_metadata(&image_at(level, acls.iter().map(record::acl)));
+            access.apply_metadata(&image_at(level, &acls, &[], &[]));
             assert_eq!(
                 may(&caller(&access, "alice"), Operation::Read, &Resource::Topic("orders")),
                 is_allowed

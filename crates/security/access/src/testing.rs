@@ -21,7 +21,6 @@ use vltava_model::access::{
 };
 use vltava_model::locking::MutexExt;
 use vltava_model::{ClusterId, Level};
-use vltava_proto::v1::MetadataRecord;
 use vltava_security::acls;
 use vltava_security::principal::Principal;
 use vltava_security::sasl::scram::{ITERATIONS, credential};
@@ -49,35 +48,37 @@ pub fn image(
     users: &[(&str, &str)],
     quotas: &[(QuotaEntity, QuotaKey, f64)],
 ) -> Arc<AccessImage> {
-    let mut records = Vec::from_iter(acls.iter().map(record::acl));
-    for (name, password) in users {
-        records.extend(ScramMechanism::ALL.iter().map(|it| record::scram(name, &hashed(*it, password))));
-    }
-    records.extend(quotas.iter().map(|(entity, key, limit)| record::quota(entity, *key, Some(*limit))));
-    image_at(Level::HIGHEST, records)
+    let credentials = users
+        .iter()
+        .flat_map(|(name, password)| ScramMechanism::ALL.iter().map(|it| (*name, hashed(*it, password))));
+    image_at(Level::HIGHEST, acls, &Vec::from_iter(credentials), quotas)
 }
 
 /// An image with one user, whose password was rotated.
 pub fn rotated_image(user: &str, new: &str, old: &str, valid_until_ms: i64) -> Arc<AccessImage> {
-    let records = ScramMechanism::ALL.iter().map(|mechanism| {
+    let credentials = ScramMechanism::ALL.iter().map(|mechanism| {
         let old = Some(OldPassword { keys: hashed(*mechanism, old).keys, valid_until_ms });
-        record::scram(user, &ScramCredential { old, ..hashed(*mechanism, new) })
+        (user, ScramCredential { old, ..hashed(*mechanism, new) })
     });
-    image_at(Level::HIGHEST, records)
+    image_at(Level::HIGHEST, &[], &Vec::from_iter(credentials), &[])
 }
 
 fn hashed(mechanism: ScramMechanism, password: &str) -> ScramCredential {
     credential(mechanism, password, Bytes::from_static(b"salt"), ITERATIONS).unwrap()
 }
 
-pub fn image_at(level: Level, records: impl IntoIterator<Item = MetadataRecord>) -> Arc<AccessImage> {
-    let first = [record::cluster(ClusterId::new(1)), record::level(level)];
+pub fn image_at(
+    level: Level,
+    acls: &[Acl],
+    credentials: &[(&str, ScramCredential)],
+    quotas: &[(QuotaEntity, QuotaKey, f64)],
+) -> Arc<AccessImage> {
+    let mut records = vec![record::cluster(ClusterId::new(1)), record::level(level)];
+    records.extend(acls.iter().map(record::acl));
+    records.extend(credentials.iter().map(|(name, credential)| record::scram(name, credential)));
+    records.extend(quotas.iter().map(|(entity, key, limit)| record::quota(entity, *key, Some(*limit))));
     let empty = Image::empty();
-    empty
-        .replayed(empty.offset(), &Vec::from_iter(first.into_iter().chain(records)))
-        .unwrap()
-        .access()
-        .clone()
+    empty.replayed(empty.offset(), &records).unwrap().access().clone()
 }
 
 /// An authorizer with these entries.
