@@ -227,6 +227,20 @@ install_config() {
     fi
 }
 
+# The node's user checks the config with a copy, because it may be unable to read the original binary.
+install_binary() {
+    local staged=/usr/local/bin/vltava.new
+    local check=(runuser -u "$user" -- "$staged")
+    run install -D -m 0755 "$binary" $staged
+    [ "$dry_run" = no ] || check=("$binary")
+    if [ -r /etc/vltava/node.toml ] && ! "${check[@]}" server --config /etc/vltava/node.toml --check; then
+        run rm $staged
+        fail "the new binary refuses /etc/vltava/node.toml, so it was not installed: correct the file, and repeat the command"
+    fi
+    # A running node keeps the file that it was started with.
+    run mv $staged /usr/local/bin/vltava
+}
+
 install_unit() {
     local unit
     unit=$(mktemp)
@@ -273,12 +287,8 @@ main() {
     run install -d -m 0750 -o "$user" -g "$user" "$data_dir"
     run install -d -m 0755 /etc/vltava
     install_config
-    # A new file in the place of the old one: a running node keeps the one that it was started with.
-    run install -D -m 0755 "$binary" /usr/local/bin/vltava
+    install_binary
     install_unit
-    if [ "$dry_run" = no ]; then
-        runuser -u "$user" -- /usr/local/bin/vltava server --config /etc/vltava/node.toml --check
-    fi
     if [ "$start" = yes ]; then
         run systemctl enable vltava.service
         run systemctl restart vltava.service

@@ -19,6 +19,7 @@ License: Apache-2.0
 %{?vltava_url:URL: %{vltava_url}}
 Requires: ca-certificates
 Requires(pre): /usr/sbin/useradd, /usr/sbin/groupadd
+Requires(post): util-linux
 # RPM 4.19 and later make a package depend on the owners of its files.
 Provides: user(vltava), group(vltava)
 
@@ -53,7 +54,11 @@ if [ -f /etc/systemd/system/vltava.service ]; then
 fi
 [ -d /run/systemd/system ] || exit 0
 systemctl daemon-reload
-if systemctl --quiet is-active vltava.service; then
+# RPM runs no script that has the new binary before it replaces the old one.
+if [ "$1" != 1 ] && ! runuser -u vltava -- /usr/bin/vltava server --config /etc/vltava/node.toml --check; then
+    echo "vltava: DO NOT RESTART THE NODE, because this release refuses its config. Correct the file until this succeeds:" >&2
+    echo "vltava:   runuser -u vltava -- vltava server --config /etc/vltava/node.toml --check" >&2
+elif systemctl --quiet is-active vltava.service; then
     # When all nodes are upgraded at once, none may restart by itself.
     echo "vltava: the node still runs the old release. Restart one node after the other:"
     echo "vltava:   systemctl restart vltava && vltava cluster health --wait"
