@@ -4,6 +4,8 @@ set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 
+loopback='(localhost|127(\.[0-9]+){3}|\[::1\])'
+
 binary=
 config=
 node_id=
@@ -11,6 +13,8 @@ host=
 voters=
 rack=
 security=
+insecure=no
+generates_certificates=no
 data_dir=/var/lib/vltava
 user=vltava
 start=no
@@ -33,10 +37,13 @@ The config, one of:
                       clients, brokers), 7093 (controllers) and 8092 (health, metrics), and is reached by others as HOST
   An existing /etc/vltava/node.toml is kept when neither is given, and never overwritten.
 
+Security of a new node, unless it listens only on loopback, as it does with --host localhost:
+  --security DIR      install the certificates of `vltava security init`, and require TLS, authentication and ACLs.
+                      A node that is its own only voter generates them in /etc/vltava/security by default.
+  --insecure          give full access to everybody who reaches the node. A --config without authentication needs this too.
+
 Options:
   --rack NAME         where the node stands, for the config that is written
-  --security DIR      what `vltava security init` has made: its certificates are installed, and the config that is written
-                      closes all listeners to those who don't log in
   --data-dir DIR      where data is kept (default: /var/lib/vltava)
   --user NAME         the user that runs it (default: vltava)
   --start             enable and start the service (after an upgrade: restart it)
@@ -44,12 +51,13 @@ Options:
   -h, --help          this text
 
 Examples:
+  sudo deploy/install.sh --node-id 1 --host 10.0.0.1 --voters 1@10.0.0.1:7093 --start
   sudo deploy/install.sh --node-id 1 --host 10.0.0.1 \
       --voters 1@10.0.0.1:7093,2@10.0.0.2:7093,3@10.0.0.3:7093 --rack a --security vltava-security --start
   sudo deploy/install.sh --config my-node.toml
   sudo deploy/install.sh --binary ./vltava --start      upgrade this node
 
-Without --security, whoever reaches these ports may do everything: see docs/operating/security.md.
+An upgrade keeps the node's security as it is, and stops if the new binary refuses the config.
 HELP
 }
 
@@ -80,6 +88,7 @@ parse() {
                 exit 0
                 ;;
             --start) start=yes ;;
+            --insecure) insecure=yes ;;
             --dry-run) dry_run=yes ;;
             --binary | --config | --node-id | --host | --voters | --rack | --security | --data-dir | --user)
                 [ $# -ge 2 ] || wrong_usage "$1 needs a value"
@@ -113,9 +122,10 @@ check_flags() {
         [[ $voters =~ ^[0-9]+@[^,@[:space:]\"]+:[0-9]+(,[0-9]+@[^,@[:space:]\"]+:[0-9]+)*$ ]] \
             || wrong_usage "--voters $voters is not of the form ID@HOST:PORT,ID@HOST:PORT"
     fi
+    node_name=node-${host,,}
     if [ -n "$security" ]; then
+        [ "$insecure" = no ] || wrong_usage "--security excludes --insecure"
         [ -n "$node_id" ] || wrong_usage "--security goes with --node-id, --host and --voters"
-        node_name=node-$(tr '[:upper:]' '[:lower:]' <<< "$host")
         for file in ca.pem "$node_name.pem" "$node_name.toml"; do
             [ -f "$security/$file" ] \
                 || wrong_usage "$security has no $file: 'vltava security init --hosts $host --dir $security' makes it"
@@ -158,6 +168,45 @@ check_machine() {
     fi
 }
 
+# Whether a config file has a listener beyond loopback, and none that authenticates. If one does, the node itself refuses
+# the others unless they are open by choice.
+is_open() {
+    local settings
+    local exposed
+    settings=$(sed -E 's/(^|[[:space:]])#.*//' "$1" | tr -d "\"' \t")
+    exposed=$(awk '/=/ { is_listeners = /^listeners=/ } is_listeners' <<< "$settings" | grep -oE '://[^,]*' | grep -viE "^://$loopback:")
+    [ -n "$exposed" ] && ! grep -qiE 'SASL_(SSL|PLAINTEXT)|client\.auth=required' <<< "$settings"
+}
+
+# The arguments are the script's own, for the remedies.
+choose_security() {
+    local command
+    local hosts
+    command=sudo$(printf ' %q' "$0" "$@" | sed 's/\\,/,/g')
+    [ "$insecure" = no ] && [ -z "$security" ] || return 0
+    if [ -n "$config" ] && is_open "$config"; then
+        fail "$config listens on more than loopback without authentication, so anybody on the network would have full access.
+To secure it, follow the steps that this prints:
+    $binary security init --hosts HOST,HOST,...
+To install it as it is:
+    $command --insecure"
+    fi
+    [ -n "$node_id" ] && [[ ! ${host,,} =~ ^$loopback$ ]] || return 0
+    # Existing data and other voters belong to a cluster that may be open, or have a CA already.
+    if [[ $voters =~ ^$node_id@[^,]*$ ]] && [ ! -e "$data_dir/data" ]; then
+        generates_certificates=yes
+        return
+    fi
+    hosts=$(sed -E 's/[0-9]+@([^,]*):[0-9]+/\1/g' <<< "$voters,$host" | tr , '\n' | sort -u | paste -sd ,)
+    fail "a node with other voters or with existing data needs its cluster's certificates, or --insecure.
+To secure it, run this on one machine. For a cluster that is secured already, add --dir with the directory of its CA.
+    $binary security init --hosts $hosts
+Copy ca.pem, $node_name.pem and $node_name.toml from there to vltava-security/ on this machine, and run:
+    $command --security vltava-security
+To join an open cluster, or to give full access to anybody on the network:
+    $command --insecure"
+}
+
 # A package uses the same config file, data directory and name of the unit.
 warn_about_package() {
     if [ -e /usr/lib/systemd/system/vltava.service ]; then
@@ -173,6 +222,8 @@ written_config() {
     local list=
     local voter
     local voter_list
+    local bound=0.0.0.0
+    [[ ! ${host,,} =~ ^$loopback$ ]] || bound=$host
     IFS=, read -r -a voter_list <<< "$voters"
     for voter in "${voter_list[@]}"; do
         list+=${list:+, }"\"$voter\""
@@ -183,7 +234,7 @@ node.id = $node_id
 process.roles = ["controller", "broker"]
 log.dirs = ["$data_dir/data"]
 controller.quorum.voters = [$list]
-listeners = ["KAFKA://0.0.0.0:9092", "GRPC://0.0.0.0:7092", "CONTROLLER://0.0.0.0:7093", "HTTP://0.0.0.0:8092"]
+listeners = ["KAFKA://$bound:9092", "GRPC://$bound:7092", "CONTROLLER://$bound:7093", "HTTP://$bound:8092"]
 advertised.listeners = ["KAFKA://$host:9092", "GRPC://$host:7092", "CONTROLLER://$host:7093"]
 # For the console at port 8092 (docs/operating/console.md):
 # console.enable = true
@@ -203,6 +254,12 @@ install_config() {
     if [ -n "$node_id" ]; then
         written=$(mktemp -d)
         source=$written/node.toml
+        if [ "$generates_certificates" = yes ]; then
+            security=/etc/vltava/security
+            run install -d -m 0700 $security
+            [ "$dry_run" = no ] || security=$written/security
+            "$binary" security init --hosts "$host+localhost+127.0.0.1" --dir "$security" > /dev/null
+        fi
         written_config > "$source"
         if [ -n "$security" ]; then
             certificates=(ca.pem "$node_name.pem")
@@ -281,6 +338,7 @@ main() {
     check_machine
     warn_about_package
     find_binary
+    choose_security "$@"
     if ! getent passwd "$user" > /dev/null; then
         run useradd --system --user-group --home-dir "$data_dir" --no-create-home --shell /usr/sbin/nologin "$user"
     fi
@@ -303,7 +361,11 @@ main() {
     fi
     echo "  systemctl status vltava"
     echo "  journalctl -u vltava -f"
-    echo "  vltava quorum describe"
+    echo "  vltava${host:+ --server $host:7092}${security:+ --command-config $security/admin.properties} cluster health --wait"
+    if [ "$generates_certificates" = yes ]; then
+        echo "The node requires TLS and authentication. $security, which only root can read, has the administrator's"
+        echo "credentials, the CA and templates for clients. Create their users with 'vltava users create' and 'vltava acls add'."
+    fi
 }
 
 main "$@"
