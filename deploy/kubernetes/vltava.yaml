@@ -1,9 +1,10 @@
-# Three nodes, each controller and broker, for Kubernetes 1.31 or later. docs/operating/kubernetes.md says what to adapt.
+# Three nodes, each controller and broker, with TLS, authentication and ACLs, for Kubernetes 1.31 or later.
+# The pods wait for the Secret vltava-security. docs/operating/kubernetes.md shows how to create it, and what to adapt.
 #
 #   kubectl apply -f deploy/kubernetes/vltava.yaml
 #   kubectl exec vltava-1 -- vltava cluster health --wait
 #
-# There are no logins and no encryption: whoever reaches the pods may do everything. kustomization.yaml adds both.
+# If Kubernetes forbids the update of the StatefulSet, the cluster may be open: upgrade that with insecure/vltava.yaml.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -12,6 +13,7 @@ metadata:
     app.kubernetes.io/name: vltava
 data:
   # `node.id`, `broker.rack` and `advertised.listeners` differ from pod to pod: the StatefulSet has them.
+  # It also has the security settings, because this ConfigMap is applied even if the StatefulSet is refused.
   node.toml: |
     log.dirs = ["/var/lib/vltava/data"]
     controller.quorum.voters = ["1@vltava-1.vltava:7093", "2@vltava-2.vltava:7093", "3@vltava-3.vltava:7093"]
@@ -75,10 +77,13 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: vltava
+      # A selector cannot change, so Kubernetes refuses this manifest for an open cluster, which it would split.
+      vltava-security: required
   template:
     metadata:
       labels:
         app.kubernetes.io/name: vltava
+        vltava-security: required
     spec:
       # Five minutes for `preStop`, and two to hand over leaderships and close the logs.
       terminationGracePeriodSeconds: 420
@@ -130,30 +135,40 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.labels['topology.kubernetes.io/zone']
+            # For the preStop hook, `rollout` and `kubectl exec`.
+            - name: VLTAVA_COMMAND_CONFIG
+              value: /etc/vltava-security/admin.properties
           args:
             - server
             - --config=/etc/vltava/node.toml
             - --override=node.id=$(NODE_ID)
             - --override=broker.rack=$(ZONE)
             - --override=advertised.listeners=KAFKA://$(POD).vltava.$(NAMESPACE).svc:9092,GRPC://$(POD).vltava.$(NAMESPACE).svc:7092,CONTROLLER://$(POD).vltava:7093
+            # The properties that `vltava security init` generates.
+            - --override=listener.security.protocol.map=KAFKA:SASL_SSL,GRPC:SASL_SSL,CONTROLLER:SSL,HTTP:SSL,SCHEMA_REGISTRY:SASL_SSL
+            - --override=ssl.keystore.location=/etc/vltava-security/node-$(POD).vltava.pem
+            - --override=ssl.truststore.location=/etc/vltava-security/ca.pem
+            - --override=ssl.client.auth=required
+            - --override=authorizer.class.name=StandardAuthorizer
+            - --override=super.users=User:CN=vltava-node;User:CN=admin
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: grpc, containerPort: 7092 }
             - { name: controller, containerPort: 7093 }
             - { name: http, containerPort: 8092 }
           readinessProbe:
-            httpGet: { path: /health/ready, port: http }
+            httpGet: { path: /health/ready, port: http, scheme: HTTPS }
             periodSeconds: 5
             timeoutSeconds: 3
           # Answers from the start, also during a long recovery and without a quorum, which no restart would mend.
           livenessProbe:
-            httpGet: { path: /health/live, port: http }
+            httpGet: { path: /health/live, port: http, scheme: HTTPS }
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
           lifecycle:
             # A pod is ready before its replicas have caught up. So this one serves on until all are in sync.
-            # With TLS, the certificates must name 127.0.0.1.
+            # The certificates must name 127.0.0.1.
             preStop:
               exec:
                 command: [/usr/bin/vltava, --server, "127.0.0.1:7092", cluster, health, --wait, --timeout, 5m]
@@ -170,6 +185,7 @@ spec:
             - { name: config, mountPath: /etc/vltava, readOnly: true }
             - { name: data, mountPath: /var/lib/vltava }
             - { name: tmp, mountPath: /tmp }
+            - { name: security, mountPath: /etc/vltava-security, readOnly: true }
       volumes:
         # For the temporary files of `vltava query`. It has no sizeLimit, since exceeding one would evict the node.
         - name: tmp
@@ -177,6 +193,11 @@ spec:
         - name: config
           configMap:
             name: vltava
+        - name: security
+          secret:
+            secretName: vltava-security
+            # 0440: the node reads the files through fsGroup.
+            defaultMode: 288
   # The claims outlive the pods and the StatefulSet.
   volumeClaimTemplates:
     - metadata:

@@ -1,16 +1,21 @@
-"""Checks deploy/kubernetes/vltava.yaml: against the schemas, itself and the image, and by running its pods.
+"""Checks the manifests of deploy/kubernetes/: against the schemas, each other and the image, and by running their pods.
 
 A pod is a process with its arguments and config file. Only addresses and mounted folders are replaced, by local ones.
 """
 
+import copy
 import json
 import os
 import re
+import shutil
 import socket
+import ssl
 import subprocess
 import sys
 import tempfile
 import time
+import tomllib
+import urllib.error
 import urllib.request
 from pathlib import Path
 from typing import Any
@@ -23,8 +28,10 @@ BINARY = os.environ["VLTAVA_BIN"]
 SCHEMAS = ["1.31", "1.37"]  # the oldest Kubernetes that the manifest is for, and the newest that the checker knows
 NAMESPACE = "streams"
 PATIENCE = 60  # seconds
+SECURITY_LABEL = "vltava-security"
 
 DOCUMENTS = list(yaml.safe_load_all((ROOT / "deploy/kubernetes/vltava.yaml").read_text()))
+INSECURE = list(yaml.safe_load_all((ROOT / "deploy/kubernetes/insecure/vltava.yaml").read_text()))
 OBJECTS = {document["kind"]: document for document in DOCUMENTS}
 SET, SERVICE = OBJECTS["StatefulSet"], OBJECTS["Service"]
 TEMPLATE = SET["spec"]["template"]
@@ -41,16 +48,18 @@ def equal(what: str, found: Any, expected: Any) -> None:
 
 def schemas() -> None:
     for version in SCHEMAS:
-        for document in DOCUMENTS:
+        for document in DOCUMENTS + INSECURE:
             kubernetes_validate.validate(document, version, strict=True)
 
 
 def references() -> None:
     """What no schema sees."""
     labels = TEMPLATE["metadata"]["labels"]
-    equal("the Service's selector", SERVICE["spec"]["selector"], labels)
-    for kind in ["StatefulSet", "PodDisruptionBudget"]:
-        equal(f"the selector of the {kind}", OBJECTS[kind]["spec"]["selector"]["matchLabels"], labels)
+    equal("the StatefulSet's selector", SET["spec"]["selector"]["matchLabels"], labels)
+    # These also select the pods of an open cluster, to which they are applied although the StatefulSet is refused.
+    common = {name: value for name, value in labels.items() if name != SECURITY_LABEL}
+    equal("the Service's selector", SERVICE["spec"]["selector"], common)
+    equal("the budget's selector", OBJECTS["PodDisruptionBudget"]["spec"]["selector"]["matchLabels"], common)
     equal("serviceName", SET["spec"]["serviceName"], SERVICE["metadata"]["name"])
     equal("the Service's ports", {port["name"]: port["port"] for port in SERVICE["spec"]["ports"]}, PORTS)
     equal(
@@ -72,8 +81,59 @@ def update_strategy() -> None:
     equal("the update strategy", SET["spec"].get("updateStrategy"), {"type": "OnDelete"})
 
 
+def create_secret(folder: Path) -> Path:
+    """Runs the manual's commands, with a `kubectl` that copies the Secret's files into the returned directory."""
+    blocks = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/operating/kubernetes.md").read_text(), re.S)
+    [commands] = [block for block in blocks if "kubectl create secret" in block]
+    stand_ins = """
+        vltava() { "$VLTAVA_BIN" "$@"; }
+        kubectl() {
+            for word; do [[ $word != --from-file=* ]] || install -D -t "secrets/$4" "${word#*=}"; done
+        }
+    """
+    subprocess.run(["bash", "-ec", stand_ins + commands], cwd=folder, stdout=subprocess.DEVNULL, check=True)
+    [secret] = [volume["secret"] for volume in TEMPLATE["spec"]["volumes"] if "secret" in volume]
+    return folder / "secrets" / secret["secretName"]
+
+
+def variants() -> None:
+    """The default has the settings of `security init`. The other differs only in those and in its selector."""
+    with tempfile.TemporaryDirectory() as folder:
+        create_secret(Path(folder))
+        generated = tomllib.loads(Path(folder, "vltava-security/node-vltava-1.vltava.toml").read_text())
+    expected = copy.deepcopy(OBJECTS)
+    spec = expected["StatefulSet"]["spec"]
+    pod = spec["template"]["spec"]
+    [container] = pod["containers"]
+    for name, value in flatten(generated).items():
+        path = f"/etc/vltava-security/{value.replace('vltava-1', '$(POD)')}"
+        flag = f"--override={name}={path if name.endswith('.location') else value}"
+        equal(f"the arguments have {flag}", flag in container["args"], True)
+        container["args"].remove(flag)
+    for labels in [spec["selector"]["matchLabels"], spec["template"]["metadata"]["labels"]]:
+        equal("the label that keeps the variants apart", labels.pop(SECURITY_LABEL, None), "required")
+    for probe in ["readinessProbe", "livenessProbe"]:
+        equal(f"the scheme of the {probe}", container[probe]["httpGet"].pop("scheme", None), "HTTPS")
+    for items in [container["env"], container["volumeMounts"], pod["volumes"]]:
+        items[:] = [it for it in items if it["name"] not in ["VLTAVA_COMMAND_CONFIG", "security"]]
+    equal("the insecure variant", INSECURE, list(expected.values()))
+
+
+def flatten(table: dict[str, Any], prefix: str = "") -> dict[str, str]:
+    properties = {}
+    for name, value in table.items():
+        if isinstance(value, dict):
+            properties |= flatten(value, f"{prefix}{name}.")
+        else:
+            properties[prefix + name] = ",".join(value) if isinstance(value, list) else value
+    return properties
+
+
 class Pod:
-    def __init__(self, index: int, folder: Path, pods: list[Pod]) -> None:
+    def __init__(self, index: int, folder: Path, pods: list[Pod], template: Any, secret: Path) -> None:
+        self.volumes, [self.container] = template["spec"]["volumes"], template["spec"]["containers"]
+        self.secret = secret
+        self.variables: dict[str, str] = {}
         self.index, self.name, self.pods = index, f"{SET['metadata']['name']}-{index}", pods
         self.folder = folder / self.name
         self.process: subprocess.Popen[bytes] | None = None
@@ -92,14 +152,16 @@ class Pod:
         hosts = {"": self, "127.0.0.1": self}
         hosts |= {f"{pod.name}.{service}{domain}": pod for pod in self.pods for domain in ["", f".{NAMESPACE}.svc"]}
         text = re.sub(r"([\w.-]*):(\d{4})\b", lambda found: hosts[found[1]].address(int(found[2])), text)
-        mounts = {mount["mountPath"]: str(self.folder / mount["name"]) for mount in CONTAINER["volumeMounts"]}
-        return re.sub("|".join(mounts), lambda found: mounts[found[0]], text)
+        mounts = {mount["mountPath"]: str(self.folder / mount["name"]) for mount in self.container["volumeMounts"]}
+        return re.sub("|".join(sorted(mounts, reverse=True)), lambda found: mounts[found[0]], text)
 
     def start(self) -> None:
         for claim in SET["spec"]["volumeClaimTemplates"]:
             (self.folder / claim["metadata"]["name"] / "lost+found").mkdir(parents=True, exist_ok=True)
-        for volume in TEMPLATE["spec"]["volumes"]:
-            if "emptyDir" in volume:
+        for volume in self.volumes:
+            if "secret" in volume:
+                shutil.copytree(self.secret, self.folder / volume["name"], dirs_exist_ok=True)
+            if "configMap" not in volume:
                 continue
             equal("the ConfigMap's name", volume["configMap"]["name"], OBJECTS["ConfigMap"]["metadata"]["name"])
             (self.folder / volume["name"]).mkdir(exist_ok=True)
@@ -112,20 +174,30 @@ class Pod:
             # The label is missing before Kubernetes 1.35, and the variable is then empty.
             "metadata.labels['topology.kubernetes.io/zone']": f"zone-{self.index}" if self.index > 1 else "",
         }
-        variables = {it["name"]: fields[it["valueFrom"]["fieldRef"]["fieldPath"]] for it in CONTAINER["env"]}
+        self.variables = variables = {
+            it["name"]: self.local(it["value"]) if "value" in it else fields[it["valueFrom"]["fieldRef"]["fieldPath"]]
+            for it in self.container["env"]
+        }
         arguments = [
-            self.local(re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], it)) for it in CONTAINER["args"]
+            self.local(re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], it)) for it in self.container["args"]
         ]
         with (self.folder / "log").open("ab") as log:
             self.process = subprocess.Popen([BINARY, *arguments], env=variables, stdout=log, stderr=log)
 
+    def get(self, request: Any, keystore: Path | None = None) -> str:
+        context = ssl.create_default_context(cafile=self.secret / "ca.pem")
+        if keystore:
+            context.load_cert_chain(keystore)
+        url = f"{request.get('scheme', 'HTTP').lower()}://{self.address(PORTS[request['port']])}{request['path']}"
+        handlers = urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context)
+        with urllib.request.build_opener(*handlers).open(url, timeout=PATIENCE) as response:
+            return response.read().decode()
+
     def wait_for(self, probe: str) -> None:
-        request = CONTAINER[probe]["httpGet"]
-        url = f"http://{self.address(PORTS[request['port']])}{request['path']}"
         end = time.monotonic() + PATIENCE
         while True:
             try:
-                urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=PATIENCE).close()
+                self.get(self.container[probe]["httpGet"])
                 return
             except OSError as error:
                 if self.process is None or self.process.poll() is not None or time.monotonic() > end:
@@ -137,7 +209,7 @@ class Pod:
     def execute(self, *arguments: str, text: str = "") -> str:
         done = subprocess.run(
             [BINARY, *map(self.local, arguments)],
-            env={},
+            env=self.variables,
             input=text,
             capture_output=True,
             text=True,
@@ -148,17 +220,43 @@ class Pod:
 
     def stop(self) -> None:
         assert self.process
-        self.execute(*CONTAINER["lifecycle"]["preStop"]["exec"]["command"][1:])
+        self.execute(*self.container["lifecycle"]["preStop"]["exec"]["command"][1:])
         self.process.terminate()
         equal(f"the exit code of {self.name}", self.process.wait(2 * PATIENCE), 0)
 
 
-def pods_run() -> None:
+def check_access(pod: Pod, is_secured: bool) -> None:
+    metrics = pod.container["livenessProbe"]["httpGet"] | {"path": "/metrics"}
+    equal("the metrics are served", "vltava_" in pod.get(metrics, pod.secret / "admin.pem"), True)
+    try:
+        pod.get(metrics)
+        status = 200
+    except urllib.error.HTTPError as error:
+        status = error.code
+    equal("the status of /metrics without credentials", status, 401 if is_secured else 200)
+    anonymous = pod.folder / "anonymous.properties"
+    anonymous.write_text(f"security.protocol=SSL\nssl.truststore.location={pod.secret}/ca.pem" if is_secured else "")
+    command = [BINARY, "--server", pod.address(7092), "--command-config", anonymous, "topics", "list"]
+    refusal = subprocess.run(command, env={}, capture_output=True, text=True).stderr
+    equal(f"a call without credentials is refused: {refusal!r}", "SASL_AUTHENTICATION_FAILED" in refusal, is_secured)
+
+
+def secured_pods_run() -> None:
+    pods_run(TEMPLATE, is_secured=True)
+
+
+def insecure_pods_run() -> None:
+    pods_run(INSECURE[-1]["spec"]["template"], is_secured=False)
+
+
+def pods_run(template: Any, is_secured: bool) -> None:
     """They form a cluster, and one is replaced as in an update."""
     pods: list[Pod] = []
     with tempfile.TemporaryDirectory() as folder:
         first = SET["spec"]["ordinals"]["start"]
-        pods += [Pod(index, Path(folder), pods) for index in range(first, first + SET["spec"]["replicas"])]
+        secret = create_secret(Path(folder))
+        indexes = range(first, first + SET["spec"]["replicas"])
+        pods += [Pod(index, Path(folder), pods, template, secret) for index in indexes]
         try:
             for pod in pods:
                 pod.start()
@@ -167,6 +265,7 @@ def pods_run() -> None:
                 pod.wait_for("readinessProbe")
             here = ["--server", "127.0.0.1:7092", "--timeout", f"{PATIENCE}s"]
             pods[0].execute(*here, "cluster", "health", "--wait")
+            check_access(pods[0], is_secured)
             brokers = json.loads(pods[0].execute(*here, "brokers", "list", "--output", "json"))["brokers"]
             equal("the racks", [broker["rack"] for broker in brokers], [None, "zone-2", "zone-3"])
             pods[0].execute(*here, "topics", "create", "greetings")
@@ -187,7 +286,7 @@ def pods_run() -> None:
                     pod.process.wait()
 
 
-CHECKS = [schemas, references, update_strategy, pods_run]
+CHECKS = [schemas, references, update_strategy, variants, secured_pods_run, insecure_pods_run]
 for passed, check in enumerate(CHECKS):
     try:
         check()

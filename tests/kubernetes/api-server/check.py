@@ -17,6 +17,8 @@ from programs import ROOT, equal, shown, soon
 
 PODS = ["vltava-1", "vltava-2", "vltava-3"]
 MANUAL = "operating/kubernetes.md"
+SECURED = "deploy/kubernetes/vltava.yaml"
+INSECURE = "deploy/kubernetes/insecure/vltava.yaml"
 # Its length, API key 3, version 0, a correlation id, no client id, and all topics.
 METADATA_REQUEST = struct.pack(">ihhihi", 14, 3, 0, 1, -1, 0)
 HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0"
@@ -57,6 +59,24 @@ def check_placement(namespace: str) -> None:
     soon("the allowed disruptions", lambda: api("GET", budget)["status"]["disruptionsAllowed"], 1)
 
 
+def check_other_variant(namespace: str, other: str) -> None:
+    """Applying it changes nothing that a restarted pod would get."""
+    objects = "kubectl get statefulset,configmap,service,pdb --output jsonpath='{.items[*].spec}{.items[*].data}'"
+    before = shell(objects)
+    equal("the other variant is refused", "Forbidden" in shell(f"! kubectl apply -f {other} 2>&1"), True)
+    equal(f"the objects in {namespace}", shell(objects), before)
+
+
+def check_refused_config(namespace: str, manifest: str, kubelet: Kubelet) -> None:
+    shell(f"sed 's/console.enable/removed.property/' {manifest} | kubectl apply -f -")
+    refusal = shell(f"! deploy/kubernetes/rollout --namespace {namespace} 2>&1")
+    equal(f"the node's refusal is in {refusal!r}", "removed.property" in refusal, True)
+    equal("the pods that were replaced with a refused config", kubelet.terminations, [])
+    expected = [f"pod/{pod}" for pod in PODS]
+    soon("the pods after a check", lambda: shell("kubectl get pods --output name").split(), expected)
+    shell(f"kubectl apply -f {manifest}")
+
+
 def check_rollout(namespace: str, kubelet: Kubelet) -> None:
     shell("kubectl exec vltava-1 -- vltava topics create greetings")
     shell("echo hello | kubectl exec -i vltava-1 -- vltava produce greetings")
@@ -68,7 +88,7 @@ def check_rollout(namespace: str, kubelet: Kubelet) -> None:
         first_line = interrupted.stdout.readline()
         interrupted.kill()
     equal("the first step", first_line, "pod/vltava-1 is restarted\n")
-    shell(f"{rollout} --accept-pauses")
+    shell(f"{rollout} --accept-pauses --skip-check")
     equal("the exit codes of the hooks and the nodes", kubelet.terminations, [(pod, 0, 0) for pod in PODS])
     record = shell("kubectl exec vltava-3 -- vltava consume greetings --from-beginning --max-messages 1")
     equal("the record", record, "hello\n")
@@ -124,12 +144,17 @@ def main() -> None:
     os.chdir(WORK)
     (WORK / "deploy").symlink_to(ROOT / "deploy")
     create_machines()
-    for namespace, is_secured in [("plain", False), ("streams", True)]:
+    for namespace, manifest, other in [("plain", INSECURE, SECURED), ("streams", SECURED, INSECURE)]:
+        is_secured = manifest == SECURED
         create_namespace(namespace)
         kubelet = Kubelet(namespace)
         with kubelet.running():
-            shell(shown(MANUAL, "kubectl apply -k" if is_secured else "kubectl apply -f deploy"))
+            if is_secured:
+                shell(shown(MANUAL, "kubectl create secret"))
+            shell(shown(MANUAL, f"kubectl apply -f {manifest}"))
             check_placement(namespace)
+            check_other_variant(namespace, other)
+            check_refused_config(namespace, manifest, kubelet)
             check_rollout(namespace, kubelet)
             if is_secured:
                 check_security(namespace, kubelet)

@@ -74,10 +74,11 @@ class Sandbox:
         for link in ["lo", "eth0"]:
             run("ip", "-n", self.network, "link", "set", link, "up")
         # The records of a headless Service, and the short name that the DNS search path completes.
-        host, service = spec["hostname"], spec["subdomain"]
-        names = [f"{host}.{service}.{namespace}.svc", f"{host}.{service}", f"{service}.{namespace}.svc"]
-        with (IMAGE / "etc/hosts").open("a") as hosts:
-            print(self.address, *names, file=hosts)
+        if service := spec.get("subdomain"):
+            host = spec["hostname"]
+            names = [f"{host}.{service}.{namespace}.svc", f"{host}.{service}", f"{service}.{namespace}.svc"]
+            with (IMAGE / "etc/hosts").open("a") as hosts:
+                print(self.address, *names, file=hosts)
 
         mounts = spec["containers"][0]["volumeMounts"]
         for path in ["/proc", "/dev", *(mount["mountPath"] for mount in mounts)]:
@@ -157,6 +158,11 @@ class Kubelet:
                         self.sandboxes[name] = Sandbox(pod)
                     self.tasks[uid] = pool.submit(self.run_pod, pod, self.sandboxes[name])
 
+    def report_exit(self, path: str, container: Any, code: int) -> None:
+        state = {"name": container["name"], "state": {"terminated": {"exitCode": code}}}
+        status = {"phase": "Failed" if code else "Succeeded", "containerStatuses": [state]}
+        api("PATCH", f"{path}/status", {"status": status})
+
     def run_pod(self, pod: Any, sandbox: Sandbox) -> None:
         name, spec = pod["metadata"]["name"], pod["spec"]
         [container] = spec["containers"]
@@ -180,6 +186,9 @@ class Kubelet:
         with (WORK / f"{name}.log").open("ab") as log:
             node = subprocess.Popen([*command, ENTRYPOINT, *arguments], stdout=log, stderr=log)
         try:
+            if spec["restartPolicy"] == "Never":
+                self.report_exit(path, container, node.wait(60))
+                return
             was_ready = None
             while "deletionTimestamp" not in api("GET", path)["metadata"]:
                 assert node.poll() is None, f"{name} exited with {node.returncode}"
