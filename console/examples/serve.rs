@@ -13,7 +13,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (Some(servers), Some(address)) = (arguments.next(), arguments.next()) else {
         return Err("usage: serve BROKER:PORT,... ADDRESS:PORT".into());
     };
-    let connect = Box::new(move |_: Option<&_>| Client::connect(&servers));
+    let connect = Box::new(move |_: Option<&_>, _| Client::connect(&servers));
     let console = router(Options { hosts: Vec::new(), connect, settings: Settings::default() })?;
     let listener = TcpListener::bind(&address).await?;
     println!("http://{address}/");
