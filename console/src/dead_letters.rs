@@ -7,7 +7,10 @@ use tokio::time::Instant;
 use vltava_client::{ConsumedRecord, DeadLetterScan, ErrorCode, Offset, PartitionIndex, RecordHeader};
 use vltava_health::permissions::Resource;
 use vltava_model::access::AclOperation;
-use vltava_proto::v1::{DeadLetter, DeadLetterFilter, DeadLetterRange, DescribeDeadLettersResponse};
+use vltava_model::configs::share::DEAD_LETTER_TOPIC;
+use vltava_proto::v1::{
+    ConfigResource, ConfigTarget, DeadLetter, DeadLetterFilter, DeadLetterRange, DescribeDeadLettersResponse,
+};
 
 use crate::list::{Cell, Columns, Page, page};
 use crate::records::presentation::Presentation;
@@ -77,7 +80,23 @@ impl DeadLetterRow {
 
 async fn describe(session: &BrowserSession, group: &str) -> Result<DescribeDeadLettersResponse, ApiError> {
     session.require(AclOperation::Describe, Resource::Group(group)).await?;
-    Ok(session.admin.describe_dead_letters(group).await?)
+    let described = session.admin.describe_dead_letters(group).await;
+    if described.as_ref().is_err_and(|error| error.code() == ErrorCode::TopicAuthorizationFailed) {
+        require_topic(session, group).await?;
+    }
+    Ok(described?)
+}
+
+/// Finds the command that lets the user read the dead-letter topic. Its name is one of the group's configs.
+async fn require_topic(session: &BrowserSession, group: &str) -> Result<(), ApiError> {
+    session.require(AclOperation::DescribeConfigs, Resource::Group(group)).await?;
+    let target = ConfigTarget { resource: ConfigResource::Group.into(), name: group.to_owned() };
+    let mut entries =
+        session.admin.describe_configs(vec![target]).await?.into_iter().flat_map(|it| it.entries);
+    match entries.find(|entry| entry.name == DEAD_LETTER_TOPIC.name()) {
+        Some(topic) => session.require(AclOperation::Read, Resource::Topic(&topic.value)).await,
+        None => Ok(()),
+    }
 }
 
 /// The range of one dead letter, if the topic has its offset.

@@ -230,19 +230,19 @@ impl Groups {
             {
                 let admin = admin.clone();
                 requests.spawn(async move {
-                    // Who may describe the cluster gets all groups listed, but not described.
+                    // Who may alter the cluster gets all groups listed, but not described.
                     match Decision::ask(&admin, AclOperation::Describe, Resource::Group(&name))
                         .await?
                         .is_allowed
                     {
-                        true => admin.describe_group(&name).await.map(Some),
-                        false => Ok(None),
+                        true => admin.describe_group(&name).await.map(Ok),
+                        false => Ok(Err(name)),
                     }
                 });
             }
             match requests.join_next().await {
-                Some(Ok(Ok(None))) => {}
-                Some(Ok(Ok(Some(described)))) => {
+                Some(Ok(Ok(Err(hidden)))) => _ = groups.remove(&hidden),
+                Some(Ok(Ok(Ok(described)))) => {
                     let described = Group::from(described);
                     groups.insert(described.group.clone(), described);
                 }

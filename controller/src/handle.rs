@@ -156,7 +156,7 @@ impl ControllerHandle {
 
     /// The status of self-healing; `None` unless this controller is active and has planned a round.
     pub fn healing(&self) -> Option<DescribeHealingResponse> {
-        self.queue.active().ok()?.healing.describe(&self.local.published.image())
+        self.queue.active().ok()?.healing.describe(&self.local.published.image(), |_| true)
     }
 
     /// The voters of this controller's latest membership, which may be uncommitted: two sets in joint consensus.

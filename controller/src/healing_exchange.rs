@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
-use vltava_healing::{DiskReport, HealingInput, HealingPlan, LocalMove};
+use vltava_healing::{DiskReport, HealingInput, HealingPlan, LocalMove, RepairExample};
 use vltava_metadata::Image;
 use vltava_model::configs::{HealingConfig, HealingMode};
 use vltava_model::{NodeId, TopicPartition};
@@ -36,7 +36,7 @@ struct HealingInbox {
 #[derive(Debug)]
 struct RoundStatus {
     mode: HealingMode,
-    repairs: Vec<Repair>,
+    repairs: Vec<(Repair, Option<RepairExample>)>,
 }
 
 impl HealingExchange {
@@ -98,7 +98,8 @@ impl HealingExchange {
             inbox.unsent.entry(*node).or_default().extend(moves);
         }
         let voter_repairs = inbox.voter_repairs.iter().filter(|_| mode != HealingMode::Off);
-        let repairs = voter_repairs.chain(&plan.repairs).cloned().collect();
+        let planned = plan.repairs.iter().cloned().zip(plan.examples.iter().cloned());
+        let repairs = voter_repairs.map(|repair| (repair.clone(), None)).chain(planned).collect();
         self.status.send_replace(Some(RoundStatus { mode, repairs }));
     }
 
@@ -111,10 +112,20 @@ impl HealingExchange {
         }
     }
 
-    pub fn describe(&self, image: &Image) -> Option<DescribeHealingResponse> {
+    pub fn describe(
+        &self,
+        image: &Image,
+        may_describe_topic: impl Fn(&str) -> bool,
+    ) -> Option<DescribeHealingResponse> {
+        let visible = |(repair, example): &(Repair, Option<RepairExample>)| match example {
+            Some(example) if !may_describe_topic(&example.topic) => {
+                Repair { description: example.anonymous_description.clone(), ..repair.clone() }
+            }
+            _ => repair.clone(),
+        };
         self.status.borrow().as_ref().map(|status| DescribeHealingResponse {
             mode: status.mode.name().to_owned(),
-            repairs: status.repairs.clone(),
+            repairs: status.repairs.iter().map(visible).collect(),
             recent: image.healing().recent.clone(),
         })
     }

@@ -1,7 +1,7 @@
 # Prometheus config for a Vltava cluster with TLS and authentication. Create a user for it:
 #
 #   vltava users create prometheus
-#   vltava acls add --allow prometheus --operation describe --cluster
+#   vltava acls add --allow prometheus --operation describe --cluster --topic '*' --group '*'
 #
 # Copy this file, vltava-alerts.yml and the cluster's ca.pem to /etc/prometheus. Save the user's password there in a file
 # named `password` that only Prometheus can read. Enter every node's HTTP address below.

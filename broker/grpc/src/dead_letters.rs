@@ -5,7 +5,8 @@ use std::sync::Arc;
 use tonic::{Request, Response, Status};
 use vltava_broker_core::configs;
 use vltava_broker_core::requests::backlog::{self, Query};
-use vltava_broker_core::requests::{Caller, Operation, Resource, authorise};
+use vltava_broker_core::requests::visibility::authorise_unnamed;
+use vltava_broker_core::requests::{Caller, Operation, Resource};
 use vltava_broker_groups::groups::GroupCoordinators;
 use vltava_broker_queues::queues::dead_letters::headers::Letter;
 use vltava_broker_queues::queues::dead_letters::list::{self, LETTERS_MAX, LetterQuery};
@@ -85,7 +86,7 @@ async fn describe(
     let Some(name) = configs::share_group(&image, &state.options, group.as_str()).dead_letter_topic else {
         return Ok(DescribeDeadLettersResponse::default());
     };
-    authorise(caller, Operation::Read, &Resource::Topic(&name))?;
+    authorise_unnamed(caller, Operation::Read, &Resource::Topic(&name), "the group's dead-letter topic")?;
     let partitions = image.topic_named(&name).into_iter().flat_map(|topic| {
         (0..topic.partition_count()).map(|index| topic.topic_partition(PartitionIndex::new(index)))
     });

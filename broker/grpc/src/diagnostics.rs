@@ -7,7 +7,7 @@ use tonic::{Request, Response, Status};
 use vltava_broker_core::channel::{self, MAX_MESSAGE_BYTES};
 use vltava_broker_core::peers::Route;
 use vltava_broker_core::quorum::survey;
-use vltava_broker_core::requests::{Caller, Resource, authorise};
+use vltava_broker_core::requests::{Caller, Resource, authorise, visibility};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_services::services::Services;
 use vltava_model::{ErrorCode, NodeId, Refusal};
@@ -48,7 +48,7 @@ async fn read(
     let part = request.known_part()?;
     authorise(caller, part.operation(), &Resource::Cluster)?;
     let node_id = state.node_id.get();
-    match request.node {
+    let mut response = match request.node {
         Some(Node::BrokerId(id)) if id != node_id => {
             let request = ReadDiagnosticsRequest { part: part.into(), node: None };
             let call = async |route: Route| route.diagnostics().read_diagnostics(request).await;
@@ -56,7 +56,11 @@ async fn read(
         }
         Some(Node::ControllerId(id)) if id != node_id => read_controller(state, id, part).await,
         _ => Ok(ReadDiagnosticsResponse { node_id, text: (state.options.diagnostics)(part) }),
+    }?;
+    if part == DiagnosticsPart::Metrics {
+        response.text = visibility::visible_metrics(caller, &response.text);
     }
+    Ok(response)
 }
 
 /// The address comes from the quorum, never from the caller: the request is sent with this node's rights.

@@ -7,8 +7,9 @@ use tokio::task::JoinSet;
 use tonic::{Request, Response, Status};
 use vltava_access::ThrottledClient;
 use vltava_broker_core::cluster_time::HoldReason;
+use vltava_broker_core::configs;
 use vltava_broker_core::peers::Route;
-use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, disks, may};
+use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, disks, may, visibility};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_queues::queues::dead_letters::rounds;
 use vltava_broker_queues::queues::status;
@@ -127,8 +128,26 @@ async fn describe(
         broker
             .overdue_transactions
             .retain(|it| may_describe(Resource::TransactionalId(&it.transactional_id)));
+        hide_causes(&services.state, caller, broker);
     }
     Ok(DescribeBrokersResponse { brokers })
+}
+
+/// The problem of a visible topic or group may be about a hidden topic that it writes to.
+fn hide_causes(state: &BrokerState, caller: &Caller, broker: &mut BrokerCondition) {
+    let image = state.image();
+    for problem in &mut broker.delivery_problems {
+        if let Some((topic, schedule)) = image.topic_named(&problem.topic).zip(problem.schedule.as_mut()) {
+            visibility::hide_schedule_causes(state, caller, topic.id, schedule);
+        }
+    }
+    for unwritten in &mut broker.unwritten_dead_letters {
+        if let Some(topic) =
+            configs::share_group(&image, &state.options, &unwritten.group_id).dead_letter_topic
+        {
+            visibility::hide_cause(caller, &topic, &mut unwritten.cause);
+        }
+    }
 }
 
 pub fn may_see_mirror_problem(caller: &Caller, problem: &v1::MirrorProblem) -> bool {

@@ -64,10 +64,13 @@ async fn describe(
     let image = state.image();
     let topic =
         requests::target::topic(state, &image, caller, Operation::Describe, TopicRef::named(&request.topic))?;
-    let partitions = match request.here || state.topic_config(topic.id).delivery.is_none() {
+    let mut partitions = match request.here || state.topic_config(topic.id).delivery.is_none() {
         true => status::local(schedules, topic.id),
         false => status::of_topic(schedules, topic).await,
     };
+    for schedule in &mut partitions {
+        requests::visibility::hide_schedule_causes(state, caller, topic.id, schedule);
+    }
     Ok(DescribeScheduleResponse { partitions })
 }
 

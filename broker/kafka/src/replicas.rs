@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vltava_broker_core::requests::{Operation, Resource, TopicRef, authorise, disks, inspect, read, target};
+use vltava_broker_core::requests::{
+    Operation, Resource, TopicRef, authorise, disks, inspect, may, read, target,
+};
 use vltava_kafka::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use vltava_kafka::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -130,9 +132,11 @@ pub async fn log_dirs(context: &Context, request: DescribeLogDirsRequest) -> Des
     let selection: Option<BTreeMap<String, BTreeSet<i32>>> = request.topics.map(|topics| {
         topics.into_iter().map(|topic| (topic.topic, topic.partitions.into_iter().collect())).collect()
     });
+    let caller = context.caller.clone();
     let is_selected = move |topic: &str, index: PartitionIndex| {
         let of_topic = selection.as_ref().map(|selection| selection.get(topic));
         of_topic.is_none_or(|indexes| indexes.is_some_and(|all| all.contains(&(index.get() as i32))))
+            && may(&caller, Operation::Describe, &Resource::Topic(topic))
     };
     let is_cordoned = state.image().is_cordoned(state.node_id);
     let results = disks::describe_directories(state, is_selected).await.into_iter().map(|directory| {

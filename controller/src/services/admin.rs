@@ -5,13 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tonic::{Request, Response, Status};
+use vltava_access::grpc::caller_of;
+use vltava_access::{Resource, may};
 use vltava_model::configs::table::maps_principals;
 use vltava_model::{DirectoryId, ErrorCode, NodeId};
 use vltava_proto::status;
 use vltava_proto::v1::admin_server::Admin;
 use vltava_proto::v1::*;
 
-use super::authorisation::{Operation, admit, log_changes};
+use super::authorisation::{Operation, admit, log_changes, may_see, may_see_configs};
 use super::changes::{Change, with_changes};
 use super::{delivery_author, describe, status_of};
 use crate::decide;
@@ -95,7 +97,15 @@ impl Admin for AdminService {
         request: Request<DescribeTopicsRequest>,
     ) -> Result<Response<DescribeTopicsResponse>, Status> {
         admit(&request, Operation::Describe)?;
-        Ok(Response::new(describe::topics(&*self.image()?, request.get_ref())))
+        let sender = caller_of(&request);
+        let is_visible = |topic: &str| may_see(&sender, Resource::Topic(topic));
+        let mut response = describe::topics(&*self.image()?, request.get_ref(), is_visible);
+        for topic in &mut response.topics {
+            if !may_see_configs(&sender, Resource::Topic(&topic.name)) {
+                topic.configs.clear();
+            }
+        }
+        Ok(Response::new(response))
     }
 
     async fn delete_records(
@@ -248,12 +258,14 @@ impl Admin for AdminService {
         &self,
         request: Request<DescribeHealingRequest>,
     ) -> Result<Response<DescribeHealingResponse>, Status> {
-        admit(&request, Operation::Describe)?;
+        let caller = admit(&request, Operation::Describe)?;
         let active_term = self.queue.active().map_err(|error| status_of(&error))?;
         let mode = self.timing.healing_in(&self.published.image()).mode;
         let planned =
             tokio::time::timeout(HEALING_STATUS_TIMEOUT, active_term.healing.wait_for_mode(mode)).await;
-        let described = planned.ok().and_then(|()| active_term.healing.describe(&self.published.image()));
+        let may_describe = |topic: &str| may(&caller, Operation::Describe, &Resource::Topic(topic));
+        let described =
+            planned.ok().and_then(|()| active_term.healing.describe(&self.published.image(), may_describe));
         described.map(Response::new).ok_or_else(|| {
             status::status(
                 ErrorCode::RequestTimedOut,
@@ -287,9 +299,14 @@ impl Admin for AdminService {
         request: Request<ListReassignmentsRequest>,
     ) -> Result<Response<ListReassignmentsResponse>, Status> {
         admit(&request, Operation::Describe)?;
+        let sender = caller_of(&request);
         let request = request.into_inner();
         let listed = self.queue.decide(move |view| decide::list_reassignments::decide(view, &request)).await;
-        Ok(Response::new(listed.map_err(|error| status_of(&error))?.response))
+        let mut response = listed.map_err(|error| status_of(&error))?.response;
+        response.reassignments.retain(|it| {
+            it.partition.as_ref().is_some_and(|at| may_see(&sender, Resource::Topic(&at.topic)))
+        });
+        Ok(Response::new(response))
     }
 
     async fn describe_log_dirs(

@@ -2,7 +2,7 @@
 
 use tonic::{Request, Status};
 use vltava_access::grpc::{ON_BEHALF, caller_of, original_caller};
-use vltava_access::{Caller, Resource, authorise};
+use vltava_access::{Caller, Resource, authorise, may};
 
 pub(crate) use vltava_access::Operation;
 
@@ -26,6 +26,22 @@ pub(crate) fn admit<T>(request: &Request<T>, operation: Operation) -> Result<Cal
         authorise(&caller, operation, &Resource::Cluster).map(|()| caller)
     };
     admitted.map_err(|refusal| refused(&refusal))
+}
+
+pub(crate) fn may_see(sender: &Caller, resource: Resource<'_>) -> bool {
+    may_read(sender, Operation::Describe, resource)
+}
+
+pub(crate) fn may_see_configs(sender: &Caller, resource: Resource<'_>) -> bool {
+    may_read(sender, Operation::DescribeConfigs, resource)
+}
+
+/// Nodes have all metadata and filter it for their own callers, and an administrator can grant itself anything.
+fn may_read(sender: &Caller, operation: Operation, resource: Resource<'_>) -> bool {
+    may(sender, operation, &resource)
+        || [Operation::ClusterAction, Operation::Alter]
+            .into_iter()
+            .any(|it| may(sender, it, &Resource::Cluster))
 }
 
 /// Writes the caller's changes to the audit log: the broker that forwarded the request has only logged that

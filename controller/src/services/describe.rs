@@ -39,24 +39,29 @@ fn broker(image: &Image, broker: &BrokerImage) -> BrokerMetadata {
 }
 
 /// Topics, without the offsets that only brokers know.
-pub(super) fn topics(image: &Image, request: &DescribeTopicsRequest) -> DescribeTopicsResponse {
+pub(super) fn topics(
+    image: &Image,
+    request: &DescribeTopicsRequest,
+    is_visible: impl Fn(&str) -> bool,
+) -> DescribeTopicsResponse {
     let topics = if request.names.is_empty() {
-        image.topics().map(|it| topic(image, it)).collect()
+        image.topics().filter(|it| is_visible(&it.name)).map(|it| topic(image, it)).collect()
     } else {
-        request.names.iter().map(|name| topic_by_name(image, name)).collect()
+        request.names.iter().map(|name| topic_by_name(image, name, is_visible(name))).collect()
     };
     DescribeTopicsResponse { topics, metadata_offset: None }
 }
 
-fn topic_by_name(image: &Image, name: &str) -> TopicDescription {
-    match image.topic_named(name) {
-        Some(it) => topic(image, it),
-        None => {
-            let error =
-                status::detail(ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist"));
-            TopicDescription { name: name.to_owned(), error: Some(error), ..TopicDescription::default() }
-        }
-    }
+fn topic_by_name(image: &Image, name: &str, is_visible: bool) -> TopicDescription {
+    let error = match image.topic_named(name) {
+        _ if !is_visible => status::detail(
+            ErrorCode::TopicAuthorizationFailed,
+            format!("you may not Describe on topic {name}"),
+        ),
+        Some(it) => return topic(image, it),
+        None => status::detail(ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist")),
+    };
+    TopicDescription { name: name.to_owned(), error: Some(error), ..TopicDescription::default() }
 }
 
 fn topic(image: &Image, topic: &TopicImage) -> TopicDescription {

@@ -2,14 +2,17 @@
 //! serves it, active or not.
 
 use tonic::{Request, Response, Status};
+use vltava_access::Resource;
+use vltava_access::grpc::caller_of;
 use vltava_model::{ErrorCode, NodeId};
+use vltava_node::metrics::visible_series;
 use vltava_proto::diagnostics::DiagnosticsHook;
 use vltava_proto::status;
 use vltava_proto::v1::diagnostics_server::Diagnostics;
 use vltava_proto::v1::read_diagnostics_request::Node;
-use vltava_proto::v1::{ReadDiagnosticsRequest, ReadDiagnosticsResponse};
+use vltava_proto::v1::{DiagnosticsPart, ReadDiagnosticsRequest, ReadDiagnosticsResponse};
 
-use super::authorisation::admit;
+use super::authorisation::{admit, may_see};
 use super::refused;
 
 pub(crate) struct DiagnosticsService {
@@ -32,7 +35,18 @@ impl Diagnostics for DiagnosticsService {
                     "a controller responds for its own node only: send this to a broker's GRPC listener";
                 Err(status::status(ErrorCode::InvalidRequest, text))
             }
-            _ => Ok(Response::new(ReadDiagnosticsResponse { node_id, text: (self.read)(part) })),
+            _ => {
+                let mut text = (self.read)(part);
+                if part == DiagnosticsPart::Metrics {
+                    let sender = caller_of(&request);
+                    text = visible_series(
+                        &text,
+                        |topic| may_see(&sender, Resource::Topic(topic)),
+                        |group| may_see(&sender, Resource::Group(group)),
+                    );
+                }
+                Ok(Response::new(ReadDiagnosticsResponse { node_id, text }))
+            }
         }
     }
 }

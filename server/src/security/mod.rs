@@ -7,14 +7,15 @@ use std::sync::Arc;
 
 use vltava_access::{
     Access, AccessSettings, AuthenticatedUser, Caller, ConfiguredUsers, InvalidKeySource, ListenerAccess,
-    Operation, Resource, TokenGroups, authorise,
+    Operation, Resource, TokenGroups, authorise, may,
 };
 use vltava_controller::FirstUser;
 use vltava_kerberos::{Acceptor, KerberosError};
 use vltava_model::ErrorCode;
 use vltava_model::access::{ScramCredential, ScramMechanism};
 use vltava_node::config::{Config, KerberosConfig, ListenerName, PasswordUser, SecurityConfig};
-use vltava_node::http::{AccessCheck, AccessDenial, Peer};
+use vltava_node::http::{AccessCheck, AccessDenial, PageFilter, Peer};
+use vltava_node::metrics::visible_series;
 use vltava_security::acls;
 use vltava_security::principal::Principal;
 use vltava_security::quotas::Windows;
@@ -162,7 +163,9 @@ impl Security {
         };
         Some(AccessCheck::new(move |peer, authorization| {
             let listener_access = listener_access.clone();
-            async move { authorise_metrics(&listener_access, &peer, authorization.as_deref()).await }
+            async move {
+                authorise_metrics(&listener_access, &peer, authorization.as_deref()).await.map(series_filter)
+            }
         }))
     }
 }
@@ -196,7 +199,7 @@ async fn authorise_metrics(
     listener_access: &ListenerAccess,
     peer: &Peer,
     authorization: Option<&str>,
-) -> Result<(), AccessDenial> {
+) -> Result<Caller, AccessDenial> {
     let host = peer.address.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |address| address.to_canonical());
     let mut groups = None;
     let principal = match (authorization, &peer.certificate) {
@@ -226,6 +229,17 @@ async fn authorise_metrics(
         ErrorCode::ClusterAuthorizationFailed => AccessDenial::Forbidden,
         // The node has no metadata yet.
         _ => AccessDenial::Unavailable,
+    })?;
+    Ok(caller)
+}
+
+fn series_filter(caller: Caller) -> PageFilter {
+    Box::new(move |page| {
+        visible_series(
+            &page,
+            |topic| may(&caller, Operation::Describe, &Resource::Topic(topic)),
+            |group| may(&caller, Operation::Describe, &Resource::Group(group)),
+        )
     })
 }
 

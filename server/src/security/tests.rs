@@ -191,7 +191,7 @@ async fn metrics_are_for_those_who_may_describe_the_cluster() {
     let sees = async |certificate: Option<&str>, login: Option<&str>| {
         let peer = Peer { address: None, certificate: certificate.map(Into::into) };
         let header = login.map(|login| format!("Basic {}", BASE64.encode(login)));
-        authorise_metrics(&listener_access, &peer, header.as_deref()).await
+        authorise_metrics(&listener_access, &peer, header.as_deref()).await.map(drop)
     };
     assert_eq!(sees(None, Some("admin:secret")).await, Ok(()));
     assert_eq!(sees(None, Some("bob:secret")).await, Err(AccessDenial::Forbidden));
@@ -206,7 +206,7 @@ async fn metrics_are_for_those_who_may_describe_the_cluster() {
     let peer = Peer { address: None, certificate: None };
     let login = format!("Basic {}", BASE64.encode("admin:secret"));
     assert_eq!(
-        authorise_metrics(&listener_access, &peer, Some(&login)).await,
+        authorise_metrics(&listener_access, &peer, Some(&login)).await.map(drop),
         Err(AccessDenial::MechanismDisabled("PLAIN"))
     );
 }

@@ -122,6 +122,7 @@ mod full_store;
 mod groups;
 mod grpc_transactions;
 mod health;
+mod hidden_names;
 mod inputs;
 mod inspect;
 mod isolation;

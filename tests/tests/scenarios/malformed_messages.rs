@@ -38,7 +38,7 @@ const UNARY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A codec that passes raw bytes.
 #[derive(Clone, Copy, Default)]
-struct RawCodec;
+pub struct RawCodec;
 
 impl Codec for RawCodec {
     type Encode = Bytes;

@@ -12,6 +12,7 @@ use vltava_proto::v1::{self, ConfigResource};
 use vltava_transport::client_log;
 
 use super::item_results::{merge_in_order, remove_refused};
+use super::visibility::is_administrator;
 use super::{Caller, Operation, Resource, TopicRef, authorise, may, target};
 use crate::configs::{self, check_allowed, check_changeable, check_store};
 use crate::controller_client::controller_channel;
@@ -310,10 +311,19 @@ pub async fn list_reassignments(
     request: v1::ListReassignmentsRequest,
 ) -> Result<v1::ListReassignmentsResponse, Refusal> {
     authorise(caller, Operation::Describe, &Resource::Cluster)?;
-    forward!(state, caller, request, admin::list_reassignments)
+    let mut response: v1::ListReassignmentsResponse =
+        forward!(state, caller, request, admin::list_reassignments)?;
+    if !is_administrator(caller) {
+        response.reassignments.retain(|it| {
+            it.partition
+                .as_ref()
+                .is_some_and(|at| may(caller, Operation::Describe, &Resource::Topic(&at.topic)))
+        });
+    }
+    Ok(response)
 }
 
-/// Shows the automatic repairs.
+/// Shows the automatic repairs. The controller leaves out the names that the caller may not describe.
 ///
 /// # Errors
 /// When no controller responds.

@@ -18,6 +18,7 @@
 //! | [`log_dir_moves`] | moves between log directories |
 //! | [`admin`] | requests to the active controller |
 //! | [`access`] | access control lists, users and quotas |
+//! | [`visibility`] | keeps names that the caller may not describe out of errors and other texts |
 //! | [`item_results`] | requests with several items, of which the caller may be authorised for only some |
 //!
 //! A request hands its work to the owner of the partition and waits: it changes nothing itself, since it may
@@ -45,6 +46,7 @@ pub mod search;
 pub mod target;
 mod unread;
 pub mod validation;
+pub mod visibility;
 
 pub use target::TopicRef;
 pub use vltava_access::{Caller, Operation, Resource, SessionEnd, authorise, authorise_any_topic, may};

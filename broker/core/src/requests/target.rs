@@ -5,7 +5,8 @@ use std::sync::Arc;
 use vltava_metadata::{Image, TopicImage};
 use vltava_model::{ErrorCode, MirrorState, NodeId, PartitionIndex, Refusal, TopicId, TopicPartition};
 
-use super::{Caller, Operation, Resource, authorise, may};
+use super::visibility::authorise_unnamed;
+use super::{Caller, Operation, Resource, authorise};
 use crate::shard::handle::PartitionHandle;
 use crate::state::BrokerState;
 
@@ -92,15 +93,12 @@ fn find<'i>(
     let topic = image.topic(id).ok_or_else(|| {
         state.not_found_error(image, ErrorCode::UnknownTopicId, format!("no topic has id {id}"))
     })?;
-    let resource = Resource::Topic(&topic.name);
-    authorise(caller, operation, &resource).map_err(|refusal| {
-        if may(caller, Operation::Describe, &resource) {
-            return refusal;
-        }
-        // Don't reveal the name.
-        let message = format!("{} may not {operation} on the topic with id {id}", caller.principal);
-        Refusal { message, ..refusal }
-    })?;
+    authorise_unnamed(
+        caller,
+        operation,
+        &Resource::Topic(&topic.name),
+        format_args!("the topic with id {id}"),
+    )?;
     if !requested.name.is_empty() && *topic.name != *requested.name {
         let message = format!("the topic with id {id} is named '{}', not '{}'", topic.name, requested.name);
         return Err(Refusal::new(ErrorCode::InconsistentTopicId, message));

@@ -44,11 +44,21 @@ pub async fn list(
     keep_newest_pushes(&mut response.connections);
     for telemetry in response.connections.iter_mut().filter_map(|it| it.telemetry.as_mut()) {
         telemetry.metrics.retain(|metric| {
-            let mut topics = metric.labels.split(',').filter_map(|label| label.strip_prefix("topic="));
-            topics.all(|topic| may(caller, Operation::Describe, &Resource::Topic(topic)))
+            let mut resources = metric.labels.split(',').filter_map(labelled_resource);
+            resources.all(|resource| may(caller, Operation::Describe, &resource))
         });
     }
     Ok(response)
+}
+
+/// The resource that a label of a client's metric names (KIP-714).
+fn labelled_resource(label: &str) -> Option<Resource<'_>> {
+    match label.split_once('=')? {
+        ("topic", name) => Some(Resource::Topic(name)),
+        ("group_id", name) => Some(Resource::Group(name)),
+        ("transactional_id", name) => Some(Resource::TransactionalId(name)),
+        _ => None,
+    }
 }
 
 /// A client that changes its connection or broker for telemetry leaves an outdated push on the previous one.

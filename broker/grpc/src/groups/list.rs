@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use vltava_broker_core::peers::Route;
-use vltava_broker_core::requests::{Caller, Operation, Resource, may};
+use vltava_broker_core::requests::{Caller, Operation, Resource, may, visibility};
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_groups::coordinators::listing::{self, ListingPart, RESPONSE_TIMEOUT};
 use vltava_broker_groups::groups::topic::OFFSETS;
@@ -18,8 +18,8 @@ pub async fn list(
     request: ListGroupsRequest,
 ) -> Result<ListGroupsResponse, Refusal> {
     let mut response = if request.here { list_local(groups).await } else { list_all(groups).await? };
-    // As in Kafka, permission to describe the cluster shows all groups.
-    if !may(caller, Operation::Describe, &Resource::Cluster) {
+    // Brokers collect the lists of the others with their own permissions.
+    if !visibility::is_administrator(caller) && !may(caller, Operation::ClusterAction, &Resource::Cluster) {
         let may_describe =
             |group: &ListedGroup| may(caller, Operation::Describe, &Resource::Group(&group.group_id));
         response.groups.retain(may_describe);

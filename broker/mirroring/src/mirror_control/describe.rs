@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
+use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may, visibility};
 use vltava_broker_grpc::health_reports::may_see_mirror_problem;
 use vltava_kafka_client::OffsetKind;
+use vltava_mirror::Selection;
 use vltava_model::Refusal;
 use vltava_proto::v1::{
     DescribeMirrorRequest, ListMirrorsRequest, ListMirrorsResponse, MirrorDescription, MirrorPartitionStatus,
-    MirrorProblem, MirrorProblemKind, MirrorTask, MirrorTopicStatus,
+    MirrorProblem, MirrorProblemKind, MirrorRecord, MirrorTask, MirrorTopicStatus,
 };
 
 use super::source::SourceEnds;
@@ -44,6 +45,7 @@ fn outline(control: &MirrorControl, caller: &Caller, view: &MirrorView) -> Mirro
             deliver_to: config
                 .delivery
                 .as_ref()
+                .filter(|delivery| may(caller, Operation::Describe, &Resource::Topic(&delivery.target)))
                 .map(|delivery| delivery.target.to_string())
                 .unwrap_or_default(),
             partitions: Vec::new(),
@@ -51,11 +53,35 @@ fn outline(control: &MirrorControl, caller: &Caller, view: &MirrorView) -> Mirro
     });
     let topics: Vec<_> = topics.collect();
     MirrorDescription {
-        settings: Some(view.mirror.to_record()),
+        settings: Some(visible_settings(caller, view.mirror.to_record())),
         hidden_topics: (view.topics.len() - topics.len()) as u32,
         topics,
         ..MirrorDescription::default()
     }
+}
+
+/// Whoever may change the settings gets all of them, because a change replaces them as a whole.
+fn visible_settings(caller: &Caller, mut settings: MirrorRecord) -> MirrorRecord {
+    if visibility::is_administrator(caller) {
+        return settings;
+    }
+    let may_topic = |name: &str| may(caller, Operation::Describe, &Resource::Topic(name));
+    let may_group = |name: &str| may(caller, Operation::Describe, &Resource::Group(name));
+    for pattern in settings.topics.iter_mut().chain(&mut settings.exclude_topics) {
+        *pattern = Selection::hide_names(pattern, may_topic);
+    }
+    for pattern in settings.groups.iter_mut().chain(&mut settings.exclude_groups) {
+        *pattern = Selection::hide_names(pattern, may_group);
+    }
+    settings.configs.retain_mut(|config| {
+        let Some((pattern, name)) = config.name.rsplit_once(':') else { return true };
+        let pattern = Selection::hide_names(pattern, may_topic);
+        config.name = format!("{pattern}:{name}");
+        pattern.split('|').any(|part| part != Selection::HIDDEN)
+    });
+    settings.deleted_topics.retain(|name| may_topic(name));
+    settings.deleted_copies.retain(|copy| may_topic(&copy.name));
+    settings
 }
 
 pub async fn describe(

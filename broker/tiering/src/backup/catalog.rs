@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use vltava_broker_core::configs;
 use vltava_broker_core::options::BrokerOptions;
+use vltava_broker_core::requests::visibility::authorise_unnamed;
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, target};
 use vltava_broker_groups::groups::topic::OFFSETS;
 use vltava_broker_queues::schedules::{Schedules, records, state_host, state_requests};
@@ -113,7 +114,10 @@ fn cluster_settings(image: &Image, caller: &Caller, with_passwords: bool) -> Res
     for target in image.configs().targets() {
         match target {
             ConfigTarget::Cluster | ConfigTarget::ClientMetrics(_) => {}
-            ConfigTarget::Group(id) => authorise(caller, Operation::DescribeConfigs, &Resource::Group(id))?,
+            ConfigTarget::Group(id) => {
+                let alias = "a group with configs, which the audit log names";
+                authorise_unnamed(caller, Operation::DescribeConfigs, &Resource::Group(id), alias)?;
+            }
             ConfigTarget::Topic(_) | ConfigTarget::Broker(_) => continue,
         }
         let (resource, resource_name) = target.to_proto();

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use vltava_broker_core::requests::visibility::authorise_unnamed;
 use vltava_broker_core::requests::{Caller, Operation, Resource, TopicRef, authorise, may, target};
 use vltava_broker_groups::groups::job::{Job, Turn};
 use vltava_broker_groups::groups::share_records::{records_from_proto, records_to_proto};
@@ -54,7 +55,8 @@ pub async fn export(
     })?;
     let mut topics = BTreeSet::new();
     for group in &found {
-        authorise(caller, Operation::Describe, &Resource::Group(&group.group_id))?;
+        let alias = "a group that reads these topics, which the audit log names";
+        authorise_unnamed(caller, Operation::Describe, &Resource::Group(&group.group_id), alias)?;
         topics.extend(group.positions.iter().filter_map(|it| TopicId::from_slice(&it.topic_id)));
     }
     for id in topics.into_iter().filter(|id| image.topic(*id).is_some()) {

@@ -75,7 +75,7 @@ impl Healer {
             self.relief.plan(&mut round);
             spread::plan(&mut round);
             self.rebalance.plan(&mut round);
-            round.plan.repairs = round.tally.describe(image);
+            (round.plan.repairs, round.plan.examples) = round.tally.describe(image);
         }
         let HealingRound { mut plan, tally, .. } = round;
         plan.ended = self.progress.update(&mut plan.repairs, &tally.withdrawn, input.now);

@@ -38,4 +38,4 @@ mod survey;
 pub use healer::Healer;
 pub use plan::{HealingInput, HealingPlan, RepairAction, RepairStep};
 pub use reports::{DiskReport, LocalMove};
-pub use status::repair_subject;
+pub use status::{RepairExample, repair_subject};

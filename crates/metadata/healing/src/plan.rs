@@ -10,6 +10,7 @@ use vltava_model::{DirectoryId, NodeId, PartitionEpoch, TopicPartition};
 use vltava_proto::v1::{BrokerAbsence, EndedRepair, Repair, RepairKind};
 
 use crate::reports::{DiskReport, LocalMove};
+use crate::status::RepairExample;
 
 #[derive(Clone, Debug, Default)]
 pub struct HealingInput {
@@ -34,6 +35,8 @@ pub struct HealingPlan {
     /// Whether brokers should report the sizes of their replicas.
     pub wants_replicas: bool,
     pub repairs: Vec<Repair>,
+    /// One for each of `repairs`.
+    pub examples: Vec<Option<RepairExample>>,
     /// The repairs that have ended since the previous round, without their time.
     pub ended: Vec<EndedRepair>,
 }

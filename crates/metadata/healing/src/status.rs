@@ -137,6 +137,13 @@ pub(crate) struct RepairWork {
     pub bytes: Option<u64>,
 }
 
+/// The topic that a repair's description may name, and the description for those who may not see that topic.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct RepairExample {
+    pub topic: String,
+    pub anonymous_description: String,
+}
+
 struct WorkTotal {
     example: Option<TopicPartition>,
     replicas: u32,
@@ -172,22 +179,29 @@ impl RepairTally {
         })
     }
 
-    pub fn describe(&self, image: &Image) -> Vec<Repair> {
-        let mut repairs: Vec<_> =
-            self.groups.iter().map(|(key, total)| self.describe_group(image, key, total)).collect();
-        repairs.sort_by_key(|repair| urgency(repair.kind()));
-        repairs
+    pub fn describe(&self, image: &Image) -> (Vec<Repair>, Vec<Option<RepairExample>>) {
+        let mut groups = Vec::from_iter(&self.groups);
+        groups.sort_by_key(|(key, _)| urgency(key.cause.kind));
+        let described = groups.into_iter().map(|(key, total)| {
+            let example = total.example.and_then(|of| Some((&image.topic(of.topic)?.name, of.partition)));
+            let Some((topic, partition)) = example else {
+                return (self.describe_group(key, total, "a partition"), None);
+            };
+            let anonymous = self.describe_group(key, total, "a partition that you may not describe");
+            let example =
+                RepairExample { topic: topic.to_string(), anonymous_description: anonymous.description };
+            (self.describe_group(key, total, &format!("{topic}-{partition}")), Some(example))
+        });
+        described.unzip()
     }
 
-    fn describe_group(&self, image: &Image, key: &WorkKey, total: &WorkTotal) -> Repair {
+    fn describe_group(&self, key: &WorkKey, total: &WorkTotal, example: &str) -> Repair {
         let WorkKey { cause, starts_in, verdict } = *key;
         let is_delayed = !starts_in.is_zero();
         let will_start = is_delayed && verdict == RepairVerdict::Runs;
-        let example =
-            total.example.and_then(|of| Some(format!("{}-{}", image.topic(of.topic)?.name, of.partition)));
         let explanation = match will_start {
             true => "Replicas move after the delay.".to_owned(),
-            false => verdict.explain(cause.node, example.as_deref().unwrap_or("a partition")),
+            false => verdict.explain(cause.node, example),
         };
         let node_id = cause.node.map(NodeId::get);
         let mut subject = repair_subject(cause.kind, node_id);

@@ -13,6 +13,19 @@ pub struct Selection {
 }
 
 impl Selection {
+    /// Stands in a pattern for a name that its reader may not describe. No topic can have this name.
+    pub const HIDDEN: &str = "<hidden>";
+
+    /// Hides each alternative of a pattern that is a plain name, as in `orders|payroll`.
+    pub fn hide_names(pattern: &str, may_describe: impl Fn(&str) -> bool) -> String {
+        let shown = pattern.split('|').map(|part| {
+            let name = part.replace("\\.", ".");
+            let is_name = !name.is_empty() && !name.contains(|it| r"\*+?()[]{}^$".contains(it));
+            if is_name && !may_describe(&name) { Self::HIDDEN } else { part }
+        });
+        Vec::from_iter(shown).join("|")
+    }
+
     /// # Errors
     /// `INVALID_REGULAR_EXPRESSION`, with the pattern.
     pub fn new(include: &[String], exclude: &[String]) -> Result<Self, Refusal> {
@@ -44,6 +57,13 @@ fn compile(patterns: &[String]) -> Result<Vec<Expression>, Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_names_in_a_pattern_are_hidden() {
+        let shown = Selection::hide_names(r"orders|pay\.roll|logs-.*|audit", |name| name == "orders");
+        assert_eq!(shown, "orders|<hidden>|logs-.*|<hidden>");
+        assert!(Selection::new(&[shown], &[]).unwrap().matches("orders"));
+    }
 
     #[test]
     fn patterns_match_whole_names_and_no_internal_topic() {

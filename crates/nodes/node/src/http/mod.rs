@@ -36,7 +36,10 @@ pub struct Pages {
 #[derive(Clone)]
 pub struct AccessCheck(Arc<dyn Fn(Peer, Option<String>) -> CheckFuture + Send + Sync>);
 
-type CheckFuture = Pin<Box<dyn Future<Output = Result<(), AccessDenial>> + Send>>;
+type CheckFuture = Pin<Box<dyn Future<Output = Result<PageFilter, AccessDenial>> + Send>>;
+
+/// Reduces a page to what an admitted client may see.
+pub type PageFilter = Box<dyn FnOnce(String) -> String + Send>;
 
 /// Why a client may not see a page.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,7 +58,7 @@ impl AccessCheck {
     /// Calls `check` for each request.
     pub fn new<F>(check: impl Fn(Peer, Option<String>) -> F + Send + Sync + 'static) -> Self
     where
-        F: Future<Output = Result<(), AccessDenial>> + Send + 'static,
+        F: Future<Output = Result<PageFilter, AccessDenial>> + Send + 'static,
     {
         Self(Arc::new(move |peer, authorization| Box::pin(check(peer, authorization))))
     }
@@ -134,10 +137,11 @@ async fn metrics(
     ConnectInfo(peer): ConnectInfo<Peer>,
     headers: HeaderMap,
 ) -> Response {
+    let mut filter: PageFilter = Box::new(|page| page);
     if let Some(AccessCheck(check)) = &pages.metrics_check {
         let authorization = headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
         match check(peer, authorization.map(str::to_owned)).await {
-            Ok(()) => {}
+            Ok(of_client) => filter = of_client,
             Err(AccessDenial::Unauthenticated) => {
                 return unauthorized(
                     "log in with a user's name and password, a token, or a certificate\n".to_owned(),
@@ -159,7 +163,7 @@ async fn metrics(
             }
         }
     }
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], pages.metrics.render())
+    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], filter(pages.metrics.render()))
         .into_response()
 }
 

@@ -120,7 +120,7 @@ async fn metrics_are_shown_to_those_who_may_see_them() {
     let check = AccessCheck::new(async |peer: Peer, authorization: Option<String>| {
         assert!(peer.address.is_some_and(|address| address.is_loopback()) && peer.certificate.is_none());
         match authorization.as_deref() {
-            Some("Bearer good") => Ok(()),
+            Some("Bearer good") => Ok(Box::new(|page| page) as PageFilter),
             Some("Bearer poor") => Err(AccessDenial::Forbidden),
             Some("Bearer early") => Err(AccessDenial::Unavailable),
             _ => Err(AccessDenial::Unauthenticated),
@@ -162,7 +162,7 @@ async fn a_certificate_identifies_the_client() {
         plaintext_too: false,
     });
     let check = AccessCheck::new(async |peer: Peer, _| match peer.certificate.as_deref() {
-        Some("CN=prometheus") => Ok(()),
+        Some("CN=prometheus") => Ok(Box::new(|page| page) as PageFilter),
         _ => Err(AccessDenial::Unauthenticated),
     });
     let server = Server::start(pages(Some(check)), Some(tls.unwrap())).await;

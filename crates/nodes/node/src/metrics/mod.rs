@@ -6,10 +6,12 @@
 
 mod distribution;
 mod process;
+mod visibility;
 
 use std::sync::{Arc, Mutex};
 
 pub use distribution::{Distribution, DistributionSnapshot};
+pub use visibility::visible_series;
 use vltava_model::locking::MutexExt;
 
 /// A node's metrics. Clones share them.

@@ -1,0 +1,77 @@
+//! Removes the series of topics and groups that a reader may not describe. It works on the text of a page, because
+//! that is what nodes relay to each other.
+
+use super::Sample;
+
+/// A gauge counts what was removed, since a missing series would otherwise silence an alert unnoticed.
+pub fn visible_series(
+    page: &str,
+    may_describe_topic: impl Fn(&str) -> bool,
+    may_describe_group: impl Fn(&str) -> bool,
+) -> String {
+    let mut visible = String::with_capacity(page.len());
+    let mut hidden = 0u32;
+    for line in page.split_inclusive('\n') {
+        let is_visible = line.starts_with('#')
+            || labels(line).all(|(label, value)| match label {
+                "topic" => may_describe_topic(&value),
+                "group" => may_describe_group(&value),
+                _ => true,
+            });
+        if is_visible {
+            visible.push_str(line);
+        } else {
+            hidden += 1;
+        }
+    }
+    if hidden > 0 {
+        let help = "Series of topics and groups that this user may not describe.";
+        Sample::gauge("vltava_hidden_series", help, hidden.into()).write(&mut visible);
+    }
+    visible
+}
+
+/// The names and unescaped values of a series' labels.
+fn labels(line: &str) -> impl Iterator<Item = (&str, String)> {
+    let mut rest = line.split_once('{').map_or("", |(_, labels)| labels);
+    std::iter::from_fn(move || {
+        let (label, quoted) = rest.split_once("=\"")?;
+        let mut chars = quoted.chars();
+        let mut value = String::new();
+        loop {
+            match chars.next()? {
+                '"' => break,
+                '\\' => value.push(chars.next().map(|escaped| if escaped == 'n' { '\n' } else { escaped })?),
+                other => value.push(other),
+            }
+        }
+        rest = chars.as_str().trim_start_matches(',');
+        Some((label, value))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::MetricValue;
+
+    const GROUP: &str = "a\\\",topic=\"orders\"}\n";
+
+    fn page(series: &[[&str; 2]]) -> String {
+        let values = series.iter().map(|labels| (labels.map(str::to_owned).to_vec(), 1.0)).collect();
+        let value = MetricValue::Gauges { labels: &["group", "topic"], values };
+        let mut page = String::new();
+        Sample { name: "vltava_lag", help: "Lag.", value }.write(&mut page);
+        Sample::gauge("vltava_topics", "Topics.", 2.0).write(&mut page);
+        page
+    }
+
+    #[test]
+    fn a_series_needs_the_permission_for_each_name_in_it() {
+        let all = page(&[[GROUP, "orders"], [GROUP, "payroll"], ["audit", "orders"]]);
+        assert_eq!(visible_series(&all, |_| true, |_| true), all);
+        let visible = visible_series(&all, |topic| topic == "orders", |group| group == GROUP);
+        let gauge = visible.strip_prefix(&page(&[[GROUP, "orders"]])).expect(&visible);
+        assert!(gauge.ends_with("\nvltava_hidden_series 2\n"), "{gauge}");
+    }
+}
