@@ -4,6 +4,9 @@
 const READ_TIMEOUT_MS = 15_000;
 const CHANGE_TIMEOUT_MS = 45_000;
 
+/** Once the login is refused, nothing more is sent: each request would be another failed login. @type {Refusal | null} */
+let loginRefusal = null;
+
 /** An answer other than data. */
 export class Refusal extends Error {
   /**
@@ -40,26 +43,42 @@ export const post = (path, token, body) =>
 
 /** @type {(path: string, request: RequestInit, limit: number, signal?: AbortSignal) => Promise<any>} */
 async function send(path, request, limit, signal) {
-  // Without the user and the password that the page's address may have: `fetch` refuses them.
-  const url = new URL(path, location.origin + location.pathname);
+  if (loginRefusal) throw loginRefusal;
   const ends = AbortSignal.any([AbortSignal.timeout(limit), ...(signal ? [signal] : [])]);
-  const response = await fetch(url, { ...request, signal: ends }).catch(() => null);
+  const response = await fetch(new URL(path, home()), { ...request, signal: ends }).catch(() => null);
   const body = await response?.json().catch(() => null);
   signal?.throwIfAborted();
   if (!response) throw new Refusal(0, "The node is not responding.");
   if (response.ok && body) return body;
-  throw new Refusal(response.status, body?.message ?? `The request failed with HTTP status ${response.status}.`, body?.command);
+  const refused = new Refusal(response.status, body?.message ?? `The request failed with HTTP status ${response.status}.`, body?.command);
+  if (response.status === 401) loginRefusal = refused;
+  throw refused;
+}
+
+/** Without the user and the password that the page's address may have: `fetch` refuses them. */
+const home = () => location.origin + location.pathname;
+
+/** Has the browser store a placeholder instead of the password, which `fetch` cannot do. */
+export function logOut() {
+  const request = new XMLHttpRequest();
+  request.open("GET", new URL("api/logout", home()), true, "ANONYMOUS", "-");
+  request.onloadend = () => {
+    if (request.status === 204) location.replace(home());
+    else alert("The logout has failed. Close the browser to end the login.");
+  };
+  request.send();
 }
 
 /**
- * Calls `round` again and again until it returns `false` or `signal` ends it. A hidden page asks nothing.
+ * Calls `round` again and again until `signal` ends it. A hidden page asks nothing.
  * @param {number} ms The pause between two rounds.
  * @param {AbortSignal} signal
- * @param {() => Promise<boolean>} round
+ * @param {() => Promise<void>} round
  */
 export async function repeat(ms, signal, round) {
   try {
-    while (!signal.aborted && await round()) {
+    while (!signal.aborted) {
+      await round();
       await new Promise((resolve) => { setTimeout(resolve, ms); });
       while (document.hidden) await new Promise((resolve) => { document.addEventListener("visibilitychange", resolve, { once: true }); });
     }

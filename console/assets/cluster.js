@@ -41,7 +41,6 @@ export function watch(redraw) {
         cluster.healthError = refusal(error);
       }
       redraw();
-      return cluster.healthError?.status !== 401;
     });
   };
   watchHealth();
@@ -57,8 +56,6 @@ export function watch(redraw) {
     clearTimeout(timer);
     if (before && before !== nodeStates() && !cluster.isLost) watchHealth();
     redraw();
-    // The browser would ask for the password again and again.
-    return !cluster.isLoggedOut;
   });
 }
 

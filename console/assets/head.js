@@ -1,5 +1,6 @@
 // The head of every page, and the notice that says when the page is out of date.
 
+import { logOut } from "./api.js";
 import { cluster, clusterName } from "./cluster.js";
 import { h } from "./dom.js";
 import { count, duration } from "./format.js";
@@ -18,6 +19,7 @@ export function head(section) {
     h("span", { class: "cluster", title: outline && `Cluster ${outline.id}, from node ${cluster.node}` }, clusterName()),
     h("nav", { "aria-label": "Sections" }, Object.entries(SECTIONS).map(([name, title]) => h("a", { href: link(name), "aria-current": name === section && "page" }, title))),
     h("span", { class: "user" }, outline?.user),
+    outline?.can_log_out && h("button", { class: "logout", onclick: logOut }, "Log out"),
     status && h("a", { class: `health ${status[0]}`, href: "#overview" }, status[1]),
   ];
 }

@@ -76,8 +76,6 @@ function refresh(page, { params, signal }) {
     }
     askedAt = null;
     redraw();
-    // The browser would ask for the password again and again.
-    return error?.status !== 401;
   });
 }
 

@@ -90,8 +90,6 @@ export class RecordFeed {
       const reload = () => this.context.change({});
       repeat(LIVE_INTERVAL_MS, signal, async () => {
         if (this.openRows.size === 0) await this.attempt(() => this.loadNewer(signal), reload);
-        // The browser would ask for the password again and again.
-        return this.failure?.error.status !== 401;
       });
     }
     this.context.redraw();

@@ -153,6 +153,7 @@ interface Outline {
   id: string;
   name: string | null;
   user: string | null;
+  can_log_out: boolean;
   token: string | null;
   server: string;
   has_controller: boolean;

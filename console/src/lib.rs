@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `origin_check` | refuses requests from other sites; the security headers |
 //! | `runtime` | the threads that handle all requests |
-//! | `login`, `sessions` | a request's credentials; the client of each login |
+//! | `login`, `logout`, `sessions` | a request's credentials; making a browser forget them; the client of each login |
 //! | `assets` | the pages themselves: HTML, CSS and JavaScript without a build step |
 //! | `query`, `list`, `response` | a request's parameters; filtered, sorted and paginated lists; data and errors as JSON |
 //! | `node`, `cluster` | the data for the head of every page |
@@ -35,6 +35,7 @@ mod groups;
 mod healing;
 mod list;
 mod login;
+mod logout;
 mod mirrors;
 mod moves;
 mod node;
@@ -112,6 +113,7 @@ pub fn router(options: Options) -> std::io::Result<Router> {
         .route("/", get(assets::index))
         .route("/console/{*file}", get(assets::file))
         .route("/api/node", get(node::describe))
+        .route("/api/logout", get(logout::handle))
         .route("/api/cluster", get(cluster::describe))
         .route("/api/overview", get(activity::overview))
         .route("/api/topics", get(topics::list))

@@ -33,6 +33,15 @@ impl fmt::Debug for Login {
 impl Login {
     /// Reads the header `authorization`. Without a login, the browser is asked for a password.
     pub(crate) fn of(headers: &HeaderMap) -> Option<Self> {
+        Self::parse(headers).filter(|_| !Self::is_logged_out(headers))
+    }
+
+    /// Whether the browser sends the placeholder of a logout, whose name no user can have.
+    pub(crate) fn is_logged_out(headers: &HeaderMap) -> bool {
+        matches!(Self::parse(headers), Some(Self::Password { user, .. }) if user == "ANONYMOUS")
+    }
+
+    fn parse(headers: &HeaderMap) -> Option<Self> {
         let (scheme, encoded) = headers.get(AUTHORIZATION).map(HeaderValue::to_str)?.ok()?.split_once(' ')?;
         if scheme.eq_ignore_ascii_case("Bearer") {
             return Some(Self::Token(encoded.trim().to_owned()));

@@ -21,6 +21,8 @@ struct Cluster {
     name: Option<String>,
     /// `None` without a login.
     user: Option<String>,
+    /// A token is the proxy's to forget.
+    can_log_out: bool,
     /// What requests for changes have to send back; `None` if changes are off.
     token: Option<String>,
     /// For `--server`.
@@ -63,6 +65,7 @@ pub async fn describe(ApiRequest { session, .. }: ApiRequest) -> Result<Json<Nod
             id: ClusterId::from_slice(cluster_id).map(|id| id.to_string()).unwrap_or_default(),
             name: session.settings.cluster_name.clone(),
             user: known.access.logged_in_user().map(str::to_owned),
+            can_log_out: session.has_password() && known.access.logged_in_user().is_some(),
             token: session.settings.changes.allows(&known.access).then(|| csrf_token(&known.access)),
             server: session.server(),
             has_controller: controller_id.is_some(),

@@ -68,7 +68,10 @@ impl OriginCheck {
 /// Refuses requests from other sites, and adds the security headers to every response.
 pub async fn check(State(check): State<Arc<OriginCheck>>, request: Request, next: Next) -> Response {
     let headers = request.headers().clone();
-    let mut response = match check.refusal(request.uri().path(), &headers) {
+    let path = request.uri().path();
+    let is_from_script =
+        path != "/api/logout" && headers.get("sec-fetch-dest").is_some_and(|it| it == "empty");
+    let mut response = match check.refusal(path, &headers) {
         Some(reason) => (StatusCode::FORBIDDEN, reason).into_response(),
         None => next.run(request).await,
     };
@@ -79,6 +82,9 @@ pub async fn check(State(check): State<Arc<OriginCheck>>, request: Request, next
             let body = Json(serde_json::json!({ "message": TOKEN_REFUSED }));
             response =
                 (StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Bearer")], body).into_response();
+        } else if is_from_script && headers.contains_key(header::AUTHORIZATION) {
+            // An open page would prompt for each of its requests. It offers to log in again instead.
+            response.headers_mut().remove(header::WWW_AUTHENTICATE);
         }
     }
     let headers =

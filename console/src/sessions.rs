@@ -203,6 +203,10 @@ impl BrowserSession {
         }
     }
 
+    pub fn has_password(&self) -> bool {
+        matches!(self.login, Some(Login::Password { .. }))
+    }
+
     /// The address of the broker that is asked first.
     pub fn server(&self) -> String {
         self.client.addresses().into_iter().next().unwrap_or_default()

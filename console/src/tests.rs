@@ -53,6 +53,20 @@ async fn who_has_not_logged_in_is_asked_to() {
 }
 
 #[tokio::test]
+async fn a_logout_replaces_the_password_and_only_the_page_asks_for_another() {
+    let outcome = async |path, login| {
+        let destination = if path == "/" { "document" } else { "empty" };
+        let answer = ask(path, &[HOST, ("authorization", login), ("sec-fetch-dest", destination)]).await;
+        (answer.status().as_u16(), answer.headers().contains_key(header::WWW_AUTHENTICATE))
+    };
+    let placeholder = "Basic QU5PTllNT1VTOi0=";
+    assert_eq!(outcome("/api/logout", "Basic YTpi").await, (401, true));
+    assert_eq!(outcome("/api/logout", placeholder).await, (204, false));
+    assert_eq!(outcome("/api/topics", placeholder).await, (401, false));
+    assert_eq!(outcome("/", placeholder).await, (401, true));
+}
+
+#[tokio::test]
 async fn the_page_is_there_without_a_cluster_and_runs_no_foreign_script() {
     let answer = ask("/", &[HOST, ("authorization", "Basic YTpi")]).await;
     assert_eq!(answer.status(), StatusCode::OK);

@@ -102,6 +102,50 @@ test("a permission that is taken back after the preview is checked by the broker
   assert.equal(await cluster.cli("consume", "orders", "--from-beginning", "--to-end"), "a secret\n");
 });
 
+/** A tab that answers the browser's password prompts with the next of `users`, and cancels the others. */
+async function prompted(...users) {
+  const tab = await Tab.open(cluster.console());
+  const session = await tab.page.context().newCDPSession(tab.page);
+  const send = (method, params) => session.send(method, params).catch(() => null);
+  tab.prompts = 0;
+  session.on("Fetch.requestPaused", ({ requestId }) => send("Fetch.continueRequest", { requestId }));
+  session.on("Fetch.authRequired", ({ requestId }) => {
+    const username = users[tab.prompts++];
+    const authChallengeResponse = username ? { response: "ProvideCredentials", username, password: PASSWORD } : { response: "CancelAuth" };
+    send("Fetch.continueWithAuth", { requestId, authChallengeResponse });
+  });
+  await session.send("Fetch.enable", { handleAuthRequests: true });
+  return tab;
+}
+
+test("after a logout the browser asks for another user", async () => {
+  const tab = await prompted("bob", "alice");
+  await tab.visit("topics");
+  await tab.sees(/^bob$/);
+  await tab.press("Log out");
+  await tab.sees(/^alice$/, "Clients can work");
+  await tab.shoot("logged-in");
+  assert.equal(tab.prompts, 2);
+  await tab.press("Log out");
+  await tab.sees("log in with a user's name and password");
+  await tab.close();
+});
+
+test("the page of a deleted user neither prompts nor keeps asking", async () => {
+  await cluster.cli("users", "create", "carol", "--password-file", "password");
+  await cluster.cli("acls", "add", "--allow", "carol", "--operation", "read", "--topic", "orders");
+  const tab = await prompted("carol");
+  await tab.visit("records", { name: "orders" });
+  await tab.sees("a secret");
+  await cluster.cli("users", "delete", "carol");
+  await tab.sees("The login is no longer valid.");
+  const requests = [];
+  tab.page.on("request", (request) => requests.push(request.url()));
+  await tab.page.waitForTimeout(4000);
+  assert.deepEqual([tab.prompts, requests], [1, []]);
+  await tab.close();
+});
+
 test("console.changes.enable = false turns changes off for users, too", async () => {
   cluster.kill(1);
   cluster.startNode(1, `console.changes.enable = false\n${cluster.config}`);
@@ -109,5 +153,5 @@ test("console.changes.enable = false turns changes off for users, too", async ()
   await bob.visit("topics");
   await bob.page.reload();
   await bob.sees("orders", /^bob$/);
-  assert.equal(await bob.page.getByRole("button").count(), 0);
+  assert.deepEqual(await bob.page.getByRole("button").allTextContents(), ["Log out"]);
 });

@@ -34,7 +34,7 @@ class Tab {
     page.on("pageerror", (error) => faults.push(error.stack));
     // Requests that fail are the tests' subject.
     page.on("console", (message) => { if (message.type() === "error" && !message.text().startsWith("Failed to load resource")) faults.push(message.text()); });
-    page.on("request", (request) => { if (!/^(blob:)?https?:\/\/127\.0\.0\.1:/.test(request.url())) faults.push(`a request to ${request.url()}`); });
+    page.on("request", (request) => { if (!/^(blob:)?https?:\/\/(ANONYMOUS:-@)?127\.0\.0\.1:/.test(request.url())) faults.push(`a request to ${request.url()}`); });
     const tab = Object.assign(new Tab(), { address, page, dialog: page.getByRole("dialog") });
     tabs.add(tab);
     return tab;
