@@ -5,7 +5,7 @@ use vltava_kafka::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
 use vltava_kafka::{ApiKey, frame_response};
-use vltava_model::{ClusterId, ErrorCode, NodeId};
+use vltava_model::{ClusterId, ErrorCode, Level, NodeId};
 
 use super::apis::with_apis;
 use super::context::{Context, PendingReply, Reply};
@@ -100,8 +100,19 @@ pub async fn handle(context: &Context, request: ApiVersionsRequest) -> ApiVersio
                 max_version_level: *max,
                 min_version_level: *max,
             })
+            .chain(mirror_export::is_advertised_to(&context.caller).then(|| own_level(image.level())))
             .collect(),
         ..ApiVersionsResponse::default()
+    }
+}
+
+/// Tells the commands of a mirror which ACLs this cluster enforces.
+fn own_level(level: Level) -> FinalizedFeatureKey {
+    let level = i16::try_from(level.get()).unwrap_or(i16::MAX);
+    FinalizedFeatureKey {
+        name: "vltava.version".to_owned(),
+        max_version_level: level,
+        min_version_level: level,
     }
 }
 

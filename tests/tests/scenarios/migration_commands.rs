@@ -256,7 +256,7 @@ fn a_secured_source_is_checked_and_its_access_is_copied_without_leaking_secrets(
     run(&source, "consume orders --group billing --max-messages 3").ok();
     expect(&target, &format!("mirror verify {file}"), 1, &["group billing is at offset 5"]);
     copy_access(&source, &target, &file);
-    deny_payroll_to_a_group(&source);
+    deny_payroll_to_a_role(&source);
     run(&source, "acls add --allow carol --operation read --topic pay --prefixed").ok();
     expect(&target, &format!("mirror sync-access {file} --yes"), 1, &["an unsupported Deny ACL limits it"]);
     assert!(!run(&target, "acls list").ok().contains("carol"));
@@ -266,13 +266,13 @@ fn a_secured_source_is_checked_and_its_access_is_copied_without_leaking_secrets(
     assert!(String::from_utf8_lossy(&bundle).contains("\"source_end_offset\""), "it has the mirror's status");
 }
 
-/// The command line creates ACLs only for users.
-fn deny_payroll_to_a_group(cluster: &Cluster) {
+/// The command line creates ACLs only for users and groups.
+fn deny_payroll_to_a_role(cluster: &Cluster) {
     let acl = Acl {
         resource: AclResource::Topic.into(),
         pattern: AclPattern::Literal.into(),
         name: "payroll".to_owned(),
-        principal: "Group:guests".to_owned(),
+        principal: "Role:guests".to_owned(),
         host: "*".to_owned(),
         operation: AclOperation::Read.into(),
         permission: AclPermission::Deny.into(),
@@ -297,13 +297,17 @@ fn copy_access(source: &Cluster, target: &Cluster, file: &str) {
         0,
         &["Would copy", "User:eve", "Would remove", "surplus"],
     );
-    expect(target, &format!("{sync} --prune"), 2, &["--yes"]);
     assert_eq!(access(target), before);
-    expect(target, &sync, 0, &["Copied these ACLs", "`vltava users create`: mirror"]);
-    expect(target, &sync, 0, &["does not have these ACLs", "User:surplus", "does not have these quotas"]);
+    expect(target, &sync, 1, &["Copied these ACLs", "`vltava users create`: mirror"]);
+    expect(
+        target,
+        &sync,
+        1,
+        &["remove it with --prune", "does not have these ACLs", "User:surplus", "does not have these quotas"],
+    );
     let merged = access(target);
     assert!(["User:eve", "surplus", "1000", "600"].iter().all(|part| merged.contains(part)), "{merged}");
-    expect(target, &format!("{sync} --prune --yes --with-passwords"), 0, &["Copied these users: mirror"]);
+    expect(target, &format!("{sync} --prune --with-passwords"), 0, &["Copied these users: mirror"]);
     assert_eq!(access(target), access(source));
     target.cli_as(Some(&target.login("mirror", PASSWORD)), &["topics", "describe", "orders"], b"").ok();
     expect(target, &format!("{sync} --prune --with-passwords"), 0, &["nothing to change"]);
@@ -313,6 +317,68 @@ fn copy_access(source: &Cluster, target: &Cluster, file: &str) {
         0,
         &["these users: mirror"],
     );
+}
+
+#[test]
+fn a_standby_is_as_closed_as_its_primary() {
+    let east = &secured_cluster("");
+    let west = &secured_cluster(&format!("mirror.sources.dir = {:?}", east.scratch()));
+    let path = east.scratch().join("east.properties");
+    let login = fs::read_to_string(east.login("mirror", PASSWORD)).unwrap();
+    fs::write(&path, format!("{login}\nbootstrap.servers=127.0.0.1:{}\n", east.node(1).kafka[0])).unwrap();
+    let sync = format!("mirror sync-access {} --with-passwords", path.display());
+    let prune = format!("{sync} --prune");
+    let strict = format!("mirror verify {} --strict", path.display());
+    let set_password = |command: &str, password: &str| {
+        east.cli_with(&Vec::from_iter(command.split(' ')), password.as_bytes()).ok()
+    };
+    let logs_in =
+        |password| west.cli_as(Some(&west.login("shop", password)), &["topics", "list"], b"").code == Some(0);
+    set_password("users create mirror", PASSWORD);
+    set_password("users create shop", "first-password");
+    set_password("users create former", "first-password");
+    for command in [
+        "topics create orders --partitions 1",
+        "configs alter --cluster --add-config sasl.oauthbearer.groups.claim.name=groups",
+        "acls add --allow mirror --operation all --topic * --group * --cluster",
+        "acls add --allow Group:staff --operation write --topic orders --host 10.0.0.0/8",
+        "acls add --deny Group:guests --operation write --topic orders",
+        "acls add --deny shop --operation write --topic orders --host 2001:db8::/32",
+    ] {
+        run(east, command).ok();
+    }
+    run(west, "mirror create east --topics orders").ok();
+    expect(west, &strict, 1, &["claim.name is \"\" here", "user shop is missing"]);
+    expect(west, &sync, 0, &["claim.name=groups", "Group:guests", "10.0.0.0/8", "2001:db8::/32"]);
+    assert_eq!(run(west, "acls list").ok(), run(east, "acls list").ok());
+    expect(west, &strict, 0, &["passwords"]);
+
+    set_password("users rotate shop --keep-old 1h", "second-password");
+    expect(west, &sync, 0, &["Copied these users: shop"]);
+    assert!(logs_in("first-password") && logs_in("second-password"));
+    run(east, "users rotate shop --finish").ok();
+    expect(west, &strict, 1, &["user shop is behind a rotation"]);
+    expect(west, &sync, 0, &["Copied these users: shop"]);
+    assert!(!logs_in("first-password") && logs_in("second-password"));
+
+    set_password("users rotate shop --keep-old 1h", "third-password");
+    run(east, "users rotate shop --finish").ok();
+    expect(west, &sync, 1, &["another password hash", "remove it with --prune"]);
+    expect(west, &prune, 0, &["Copied these users: shop"]);
+    run(east, "users delete former").ok();
+    expect(west, &strict, 1, &["user former exists only here"]);
+    expect(west, &sync, 1, &["former", "remove it with --prune"]);
+    expect(west, &prune, 0, &["Removed these users: former"]);
+    assert!(!logs_in("second-password") && logs_in("third-password"));
+    expect(west, &strict, 0, &[]);
+    run(east, "acls add --deny mirror --operation alter --cluster").ok();
+    expect(west, &format!("mirror sync-access {}", path.display()), 0, &["Passwords are not compared"]);
+    expect(west, &strict, 1, &["could not compare passwords"]);
+
+    run(west, "mirror failover east --yes").ok();
+    run(west, "acls add --allow shop --operation read --topic orders").ok();
+    expect(west, &format!("mirror sync-access {} --prune", path.display()), 2, &["promoted", "--yes"]);
+    assert!(run(west, "acls list").ok().contains("Read"));
 }
 
 /// Searches the data and metadata, the log, a backup and a support bundle.

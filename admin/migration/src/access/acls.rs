@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use vltava_metadata::access::{acl_from_proto, canonical_host};
-use vltava_model::access::acl::ANY;
-use vltava_model::access::{Acl, AclOperation, PatternType, Permission};
+use vltava_metadata::access::acl_from_proto;
+use vltava_model::access::acl::{ANY, GROUP_PREFIX};
+use vltava_model::access::{Acl, AclHost, AclOperation, PatternType, Permission};
+use vltava_model::configs::table::GROUPS_CLAIM;
 use vltava_proto::v1;
 
 use crate::verify::Findings;
@@ -12,11 +13,20 @@ use crate::verify::Findings;
 const USER_PREFIX: &str = "User:";
 const EVERYBODY: &str = "User:*";
 
+/// The settings that decide which of a cluster's ACLs have an effect.
+#[derive(Clone, Default, Debug)]
+pub struct Enforcement {
+    pub has_subnets: bool,
+    /// Empty if it is not set. `None` for Kafka, where only a custom authorizer knows groups.
+    pub groups_claim: Option<String>,
+}
+
 #[derive(Default)]
 pub struct SourceAcls {
     pub supported: BTreeSet<Acl>,
     /// Describes each entry that has no equivalent in Vltava.
     pub unsupported: Vec<String>,
+    pub enforcement: Enforcement,
     /// For each unsupported Deny ACL, one that covers whatever it may deny.
     unenforced_denials: Vec<Acl>,
 }
@@ -32,11 +42,11 @@ pub struct AclPlan {
 impl SourceAcls {
     pub fn insert(&mut self, entry: v1::Acl) {
         let reason = match acl_from_proto(&entry) {
-            Ok(acl) if acl.host.contains(['/', '%']) && canonical_host(&acl.host).is_none() => {
-                format!("ACL {acl}: address ranges and scopes are not supported")
+            Ok(acl) if acl.host.contains(['/', '%']) && AclHost::parse(&acl.host).is_none() => {
+                format!("ACL {acl}: its host is neither an IP address nor a subnet")
             }
-            Ok(acl) if acl.permission == Permission::Deny && !acl.principal.starts_with(USER_PREFIX) => {
-                format!("ACL {acl}: only principals of type User can be denied")
+            Ok(acl) if acl.permission == Permission::Deny && !is_user_or_group(&acl.principal) => {
+                format!("ACL {acl}: only users and named groups can be denied")
             }
             Ok(acl) => {
                 self.supported.insert(acl);
@@ -46,6 +56,31 @@ impl SourceAcls {
         };
         self.unsupported.push(reason);
         self.unenforced_denials.extend(covering_acl(entry).filter(|acl| acl.permission == Permission::Deny));
+    }
+
+    /// Makes the ACLs unsupported that would deny less, or allow more, under `local` than at the source.
+    pub fn restrict_to(&mut self, local: &Enforcement) {
+        for acl in std::mem::take(&mut self.supported) {
+            let Some(obstacle) = obstacle(&acl, &self.enforcement, local) else {
+                self.supported.insert(acl);
+                continue;
+            };
+            self.unsupported.push(format!("ACL {acl}: {obstacle}"));
+            self.unenforced_denials.extend((acl.permission == Permission::Deny).then_some(acl));
+        }
+    }
+
+    /// The local ACLs that the source does not have, except those that may stand in for an unsupported Deny ACL.
+    pub fn surplus<'a>(&'a self, local: &'a BTreeSet<Acl>) -> impl Iterator<Item = &'a Acl> {
+        let surplus = local.difference(&self.supported);
+        surplus.filter(|acl| acl.permission == Permission::Allow || !self.overlaps_unenforced_denial(acl))
+    }
+
+    /// Describes how the source's groups claim differs from the local one, if it does.
+    pub fn claim_difference(&self, local: &Enforcement) -> Option<String> {
+        let own = local.groups_claim.as_deref().unwrap_or_default();
+        let source = self.enforcement.groups_claim.as_deref().filter(|claim| *claim != own)?;
+        Some(format!("{} is {own:?} here, and {source:?} at the source", GROUPS_CLAIM.name()))
     }
 
     /// `is_open` says whether this cluster has `allow.everyone.if.no.acl.found=true`.
@@ -88,17 +123,22 @@ impl SourceAcls {
         plan
     }
 
-    pub fn compare(&self, local: &BTreeSet<Acl>) -> Findings {
+    pub fn compare(mut self, local: &BTreeSet<Acl>, enforcement: &Enforcement) -> Findings {
+        let claim = self.claim_difference(enforcement);
+        // A different claim is one finding, and not one for each ACL of a group.
+        let groups_claim = self.enforcement.groups_claim.clone().or_else(|| enforcement.groups_claim.clone());
+        self.restrict_to(&Enforcement { groups_claim, ..*enforcement });
+        let claim = claim.map(|difference| format!("{difference}: run `vltava mirror sync-access --prune`"));
         let missing = self
             .supported
             .difference(local)
             .map(|acl| format!("ACL {acl} is missing here: run `vltava mirror sync-access`"));
-        let surplus = local
-            .difference(&self.supported)
+        let surplus = self
+            .surplus(local)
             .map(|acl| format!("ACL {acl} exists only here: `vltava mirror sync-access --prune` removes it"));
         Findings {
             identical: self.supported.intersection(local).count() as u64,
-            differences: missing.chain(surplus).collect(),
+            differences: claim.into_iter().chain(missing).chain(surplus).collect(),
             not_compared: self.unsupported.clone(),
             ..Findings::default()
         }
@@ -109,10 +149,41 @@ impl SourceAcls {
     }
 }
 
+pub(super) fn is_for_group(acl: &Acl) -> bool {
+    acl.principal.starts_with(GROUP_PREFIX)
+}
+
+/// Custom authorizers take `Group:*` for all groups, and Vltava for a name.
+fn is_user_or_group(principal: &str) -> bool {
+    principal.starts_with(USER_PREFIX) || principal.strip_prefix(GROUP_PREFIX).is_some_and(|name| name != ANY)
+}
+
+fn obstacle(acl: &Acl, source: &Enforcement, local: &Enforcement) -> Option<String> {
+    let is_allow = acl.permission == Permission::Allow;
+    if AclHost::is_subnet(&acl.host) && !local.has_subnets {
+        return Some("subnets need a finalized upgrade here: run `vltava upgrade finalize`".to_owned());
+    }
+    if AclHost::is_subnet(&acl.host) && is_allow && !source.has_subnets {
+        return Some("the source does not enforce subnets, so it would allow more here".to_owned());
+    }
+    let own = local.groups_claim.as_deref().unwrap_or_default();
+    let has_same_groups = source.groups_claim.as_deref().map_or(!own.is_empty(), |claim| claim == own);
+    // Without a claim, an Allow ACL of a group has no effect.
+    if !is_for_group(acl) || has_same_groups || (is_allow && own.is_empty()) {
+        return None;
+    }
+    Some(match source.groups_claim {
+        Some(_) => format!("{} differs from the source's", GROUPS_CLAIM.name()),
+        None => format!("a group can be denied only if this cluster sets {}", GROUPS_CLAIM.name()),
+    })
+}
+
 /// Replaces the unsupported parts with wildcards. `None` if the resource type or the operation does not exist here.
 fn covering_acl(mut entry: v1::Acl) -> Option<Acl> {
-    ANY.clone_into(&mut entry.host);
-    if !entry.principal.starts_with(USER_PREFIX) {
+    if AclHost::parse(&entry.host).is_none() {
+        ANY.clone_into(&mut entry.host);
+    }
+    if !is_user_or_group(&entry.principal) {
         EVERYBODY.clone_into(&mut entry.principal);
     }
     let any_name =
@@ -120,10 +191,12 @@ fn covering_acl(mut entry: v1::Acl) -> Option<Acl> {
     acl_from_proto(&entry).or_else(|_| acl_from_proto(&any_name)).ok()
 }
 
-/// Whether both may apply to one request, from any host.
+/// Whether both may apply to one request. Any user may be in any group.
 fn overlaps(denial: &Acl, other: &Acl) -> bool {
-    let has_common_principal =
-        denial.principal == other.principal || [&*denial.principal, &*other.principal].contains(&EVERYBODY);
+    let has_common_principal = denial.principal == other.principal
+        || [denial, other].into_iter().any(|acl| *acl.principal == *EVERYBODY || is_for_group(acl));
+    let [denied_hosts, other_hosts] =
+        [denial, other].map(|acl| AclHost::parse(&acl.host).unwrap_or(AclHost::ALL));
     // Other operations imply the two that describe.
     let has_common_operation = [denial.operation, AclOperation::All].contains(&other.operation)
         || matches!(
@@ -131,6 +204,7 @@ fn overlaps(denial: &Acl, other: &Acl) -> bool {
             AclOperation::All | AclOperation::Describe | AclOperation::DescribeConfigs
         );
     has_common_principal
+        && denied_hosts.overlaps(other_hosts)
         && has_common_operation
         && (covers_resources(denial, other) || covers_resources(other, denial))
 }
@@ -166,11 +240,14 @@ pub(super) mod tests {
         let unrelated = Acl { operation: AclOperation::Write, ..acl(Allow, "User:eve", "pay") };
         for unsupported in [
             v1::Acl { host: "10.0.0.0/8".to_owned(), ..denial.clone() },
+            v1::Acl { host: "10.0.0.0/255.0.0.0".to_owned(), ..denial.clone() },
+            v1::Acl { principal: "Role:guests".to_owned(), ..denial.clone() },
             v1::Acl { principal: "Group:guests".to_owned(), ..denial.clone() },
             v1::Acl { pattern: 99, ..denial },
         ] {
             let mut source = SourceAcls::default();
             source.insert(unsupported);
+            source.restrict_to(&Enforcement::default());
             source.supported.extend([
                 acl(Allow, EVERYBODY, "p"),
                 acl(Allow, "User:eve", "payroll"),
@@ -186,8 +263,59 @@ pub(super) mod tests {
         let mut source = SourceAcls::default();
         source.supported.extend([acl(Allow, "User:alice", "pay"), acl(Deny, "User:eve", "pay")]);
         source.insert(acl_to_proto(&acl(Deny, "Group:guests", "pay")));
-        let findings = source.compare(&[acl(Allow, "User:alice", "pay"), acl(Allow, "User:bob", "p")].into());
+        let findings = source.compare(
+            &[acl(Allow, "User:alice", "pay"), acl(Allow, "User:bob", "p"), acl(Deny, "Group:guests", "pay")]
+                .into(),
+            &Enforcement::default(),
+        );
         assert_eq!((findings.identical, findings.differences.len(), findings.not_compared.len()), (1, 2, 1));
+    }
+
+    pub fn with_claim(claim: &str) -> Enforcement {
+        Enforcement { has_subnets: true, groups_claim: Some(claim.to_owned()) }
+    }
+
+    pub fn source_of(acls: &[Acl], enforcement: Enforcement) -> SourceAcls {
+        let mut source = SourceAcls { enforcement, ..SourceAcls::default() };
+        acls.iter().for_each(|acl| source.insert(acl_to_proto(acl)));
+        source
+    }
+
+    #[test]
+    fn a_subnet_is_copied_only_where_it_opens_nothing() {
+        let from = |permission, host: &str| Acl { host: host.into(), ..acl(permission, "User:eve", "pay") };
+        let acls = [
+            from(Deny, "10.0.0.0/8"),
+            from(Allow, "10.1.0.0/16"),
+            from(Allow, "10.1.2.3"),
+            from(Allow, "11.1.2.3"),
+        ];
+        let copied_hosts = |has_subnets: [bool; 2]| {
+            let [source, local] =
+                has_subnets.map(|has_subnets| Enforcement { has_subnets, groups_claim: None });
+            let mut source = source_of(&acls, source);
+            source.restrict_to(&local);
+            Vec::from_iter(
+                source.plan(&BTreeSet::new(), false, false).added.iter().map(|acl| acl.host.to_string()),
+            )
+        };
+        assert_eq!(copied_hosts([true, true]).len(), 4);
+        assert_eq!(copied_hosts([false, true]), ["10.0.0.0/8", "10.1.2.3", "11.1.2.3"]);
+        assert_eq!(copied_hosts([true, false]), ["11.1.2.3"]);
+    }
+
+    #[test]
+    fn another_groups_claim_is_a_difference() {
+        let acls = [acl(Allow, "Group:staff", "pay"), acl(Deny, "Group:guests", "pay")];
+        for (local, differences) in [("groups", 0), ("roles", 1), ("", 1)] {
+            let findings =
+                source_of(&acls, with_claim("groups")).compare(&acls.clone().into(), &with_claim(local));
+            assert_eq!(
+                (findings.differences.len(), findings.not_compared.len()),
+                (differences, 0),
+                "{local}"
+            );
+        }
     }
 
     #[test]

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use vltava_metadata::access::{acl_to_proto, quota_to_proto};
 use vltava_model::access::Permission::{Allow, Deny};
 use vltava_model::access::{Acl, Permission, QuotaEntity, QuotaKey, ResourceType};
-use vltava_model::text::one_line;
-use vltava_proto::v1::{self, QuotaRecord, ScramRecord};
+use vltava_proto::v1::{self, MirrorDescription, MirrorState, QuotaRecord, ScramRecord, ScramRemovedRecord};
 
-use super::SourceAcls;
+use super::acls::is_for_group;
+use super::{Enforcement, SourceAcls, UserPlan};
 
 const ITEMS_PER_REQUEST: usize = 500;
 
@@ -21,10 +21,6 @@ pub struct SourceQuotas {
     pub unsupported: Vec<String>,
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error("--replace-password: the source has no user {0}")]
-pub struct UnknownUser(String);
-
 #[derive(Default)]
 pub struct AccessPlan {
     pub added_acls: Vec<Acl>,
@@ -36,11 +32,14 @@ pub struct AccessPlan {
     pub set_quotas: Quotas,
     pub removed_quotas: Quotas,
     pub surplus_quotas: Quotas,
-    pub credentials: Vec<ScramRecord>,
-    pub users_to_create: Vec<String>,
-    pub surplus_users: Vec<String>,
-    /// The users who keep a password hash that is not the source's.
-    pub different_passwords: Vec<String>,
+    /// The new value; empty to remove the config.
+    pub groups_claim: Option<String>,
+    is_claim_overwritten: bool,
+    /// Describes a groups claim that stays different from the source's.
+    pub claim_difference: Option<String>,
+    pub users: UserPlan,
+    /// Whether revoked passwords may remain, because this cluster's could not be read.
+    pub has_unread_passwords: bool,
     pub unsupported: Vec<String>,
     pub notes: Vec<&'static str>,
 }
@@ -51,17 +50,40 @@ pub enum Step {
     AlterQuotas(Vec<QuotaRecord>),
     CreateAcls(Vec<v1::Acl>),
     DeleteAcls(Vec<v1::Acl>),
+    /// An empty value removes the config.
+    SetGroupsClaim(String),
     SetUsers(Vec<ScramRecord>),
+    DeleteUsers(Vec<ScramRemovedRecord>),
 }
 
 impl AccessPlan {
     /// `is_open` says whether this cluster has `allow.everyone.if.no.acl.found=true`.
-    pub fn add_acls(&mut self, source: SourceAcls, local: &BTreeSet<Acl>, prunes: bool, is_open: bool) {
+    pub fn add_acls(
+        &mut self,
+        mut source: SourceAcls,
+        (local, mut enforcement): (&BTreeSet<Acl>, Enforcement),
+        prunes: bool,
+        is_open: bool,
+    ) {
+        if let Some(difference) = source.claim_difference(&enforcement) {
+            let has_own_claim = enforcement.groups_claim.as_ref().is_some_and(|claim| !claim.is_empty());
+            // A claim would put these into effect.
+            let has_surplus_grants =
+                source.surplus(local).any(|acl| acl.permission == Allow && is_for_group(acl));
+            if has_surplus_grants || (has_own_claim && !prunes) {
+                self.claim_difference = Some(difference);
+            } else {
+                self.is_claim_overwritten = has_own_claim;
+                self.groups_claim.clone_from(&source.enforcement.groups_claim);
+                enforcement.groups_claim.clone_from(&self.groups_claim);
+            }
+        }
+        source.restrict_to(&enforcement);
         let plan = source.plan(local, prunes, is_open);
         self.added_acls = plan.added;
         self.removed_acls = plan.removed;
         if !prunes {
-            self.surplus_acls = local.difference(&source.supported).cloned().collect();
+            self.surplus_acls = source.surplus(local).cloned().collect();
         }
         self.is_cluster_open = is_open && local.iter().all(|acl| acl.resource != ResourceType::Cluster);
         if !self.added_acls.is_empty() && is_open {
@@ -83,47 +105,44 @@ impl AccessPlan {
         self.unsupported.extend(source.unsupported);
     }
 
-    /// For a source whose passwords are not read.
-    pub fn add_users(&mut self, source: &BTreeSet<String>, local: &BTreeSet<String>) {
-        self.users_to_create = source.difference(local).cloned().collect();
-        self.surplus_users = local.difference(source).cloned().collect();
+    /// An omission can lock clients out. So can a removal, except on a standby, whose clients still use the source.
+    pub fn needs_confirmation(&self, is_standby: bool) -> bool {
+        let removes = !self.removed_acls.is_empty()
+            || !self.removed_quotas.is_empty()
+            || !self.users.removed.is_empty()
+            || !self.users.overwritten.is_empty()
+            || self.is_claim_overwritten;
+        (removes && !is_standby) || !self.unsupported.is_empty()
     }
 
-    /// Existing users keep their passwords unless they are in `replaced`.
-    pub fn add_credentials(
-        &mut self,
-        mut source: Vec<ScramRecord>,
-        local: &BTreeSet<String>,
-        local_hashes: &[ScramRecord],
-        replaced: &[String],
-    ) -> Result<(), UnknownUser> {
-        let names: BTreeSet<String> = source.iter().map(|user| user.name.clone()).collect();
-        if let Some(name) = replaced.iter().find(|name| !names.contains(*name)) {
-            return Err(UnknownUser(one_line(name)));
-        }
-        self.different_passwords = different_passwords(&source, local_hashes);
-        self.different_passwords.retain(|name| !replaced.contains(name));
-        source.retain(|user| !local.contains(&user.name) || replaced.contains(&user.name));
-        self.credentials = source;
-        self.surplus_users = local.difference(&names).cloned().collect();
-        Ok(())
+    /// Why this cluster does not have the source's access after the steps.
+    pub fn failure(&self) -> Option<String> {
+        let revoked = self.surplus_acls.iter().filter(|acl| acl.permission == Allow).count()
+            + self.users.revoked_count()
+            + usize::from(self.claim_difference.is_some());
+        let left_out = self.unsupported.len();
+        let causes = [
+            (revoked > 0).then(|| {
+                format!("this cluster still grants access that the source does not ({revoked}): remove it with --prune")
+            }),
+            (left_out > 0).then(|| format!("{left_out} of the changes cannot be made")),
+            self.has_unread_passwords.then(|| {
+                "passwords were not compared: get the permissions for `vltava backup create --with-passwords` on this cluster".to_owned()
+            }),
+        ];
+        Some(Vec::from_iter(causes.into_iter().flatten()).join("; ")).filter(|text| !text.is_empty())
     }
 
-    /// A removal or an omission can lock clients out.
-    pub fn needs_confirmation(&self) -> bool {
-        !(self.removed_acls.is_empty() && self.removed_quotas.is_empty() && self.unsupported.is_empty())
-    }
-
-    /// Each ACL of a request fails by itself, so Deny ACLs have their own requests, before Allow ACLs and users.
+    /// Each ACL of a request fails by itself, so Deny ACLs have their own requests, before the claim, Allow ACLs and users.
     /// ACLs on the cluster come last, because they may take away the caller's own permission to continue.
     pub fn steps(&self) -> Vec<Step> {
         let set =
             self.set_quotas.iter().map(|((entity, key), value)| quota_to_proto(entity, *key, Some(*value)));
         let removed = self.removed_quotas.keys().map(|(entity, key)| quota_to_proto(entity, *key, None));
         let mut steps = requests(&Vec::from_iter(set.chain(removed)), Step::AlterQuotas);
-        for permission in [Deny, Allow] {
-            steps.extend(requests(&select(&self.added_acls, false, &[permission]), Step::CreateAcls));
-        }
+        steps.extend(requests(&select(&self.added_acls, false, &[Deny]), Step::CreateAcls));
+        steps.extend(self.groups_claim.clone().map(Step::SetGroupsClaim));
+        steps.extend(requests(&select(&self.added_acls, false, &[Allow]), Step::CreateAcls));
         steps.extend(self.removals(false));
         // In an open cluster an Allow ACL widens nothing, and a Deny ACL alone would lock the caller out.
         let cluster_rest: &[Permission] = if self.is_cluster_open {
@@ -132,7 +151,8 @@ impl AccessPlan {
             steps.extend(requests(&select(&self.added_acls, true, &[Deny]), Step::CreateAcls));
             &[Allow]
         };
-        steps.extend(requests(&self.credentials, Step::SetUsers));
+        steps.extend(requests(&self.users.credentials, Step::SetUsers));
+        steps.extend(requests(&self.users.removed_credentials, Step::DeleteUsers));
         steps.extend(requests(&select(&self.added_acls, true, cluster_rest), Step::CreateAcls));
         steps.extend(self.removals(true));
         steps
@@ -145,16 +165,12 @@ impl AccessPlan {
     }
 }
 
-/// The users of both clusters who lack one of the source's password hashes here. Hashes are salted, so this includes a
-/// password that was set to the same text in each cluster.
-pub fn different_passwords(source: &[ScramRecord], local: &[ScramRecord]) -> Vec<String> {
-    let mut by_name: BTreeMap<&str, Vec<&ScramRecord>> = BTreeMap::new();
-    for hash in local {
-        by_name.entry(&hash.name).or_default().push(hash);
-    }
-    let different =
-        source.iter().filter(|hash| by_name.get(&*hash.name).is_some_and(|own| !own.contains(hash)));
-    BTreeSet::from_iter(different.map(|hash| hash.name.clone())).into_iter().collect()
+/// Whether these mirrors of one source have topics, of which none is known or may be promoted.
+pub fn is_standby(mirrors: &[MirrorDescription]) -> bool {
+    let mut topics = mirrors.iter().flat_map(|mirror| &mirror.topics).peekable();
+    mirrors.iter().all(|mirror| mirror.hidden_topics == 0)
+        && topics.peek().is_some()
+        && topics.all(|topic| topic.record.as_ref().is_some_and(|it| it.state() != MirrorState::Promoted))
 }
 
 fn requests<T: Clone>(items: &[T], step: fn(Vec<T>) -> Step) -> Vec<Step> {
@@ -175,7 +191,7 @@ mod tests {
     use vltava_metadata::access::quota_from_proto;
 
     use super::*;
-    use crate::access::acls::tests::acl;
+    use crate::access::acls::tests::{acl, source_of, with_claim};
 
     fn user(name: &str) -> ScramRecord {
         ScramRecord { name: name.to_owned(), ..ScramRecord::default() }
@@ -195,28 +211,70 @@ mod tests {
     fn revoked_entries_are_either_removed_or_reported() {
         for prunes in [false, true] {
             let mut plan = AccessPlan::default();
-            plan.add_acls(SourceAcls::default(), &[acl(Allow, "User:eve", "pay")].into(), prunes, false);
+            plan.add_acls(
+                SourceAcls::default(),
+                (&[acl(Allow, "User:eve", "pay")].into(), Enforcement::default()),
+                prunes,
+                false,
+            );
             let source = SourceQuotas { supported: quotas(&[("a", 1.0), ("b", 2.0)]), unsupported: vec![] };
             plan.add_quotas(source, quotas(&[("a", 1.0), ("b", 3.0), ("eve", 4.0)]), prunes);
             assert_eq!(plan.set_quotas, quotas(&[("b", 2.0)]));
             assert_eq!([plan.removed_acls.len(), plan.removed_quotas.len()], [usize::from(prunes); 2]);
             assert_eq!([plan.surplus_acls.len(), plan.surplus_quotas.len()], [usize::from(!prunes); 2]);
-            assert_eq!(plan.needs_confirmation(), prunes);
+            assert_eq!([plan.needs_confirmation(false), plan.needs_confirmation(true)], [prunes, false]);
+            assert_eq!(plan.failure().is_some_and(|cause| cause.contains("--prune")), !prunes);
         }
     }
 
     #[test]
-    fn only_missing_and_named_users_get_a_password() {
-        let changed = |name| ScramRecord { iterations: 1, ..user(name) };
-        let hashes = [user("same"), changed("kept"), changed("named"), user("revoked")];
-        let local = hashes.iter().map(|hash| hash.name.clone()).collect();
-        let source = ["same", "kept", "named", "new"].map(user).to_vec();
+    fn a_surplus_deny_is_no_revoked_access() {
         let mut plan = AccessPlan::default();
-        assert!(plan.add_credentials(source.clone(), &local, &hashes, &["revoked".to_owned()]).is_err());
-        plan.add_credentials(source, &local, &hashes, &["named".to_owned()]).unwrap();
-        assert_eq!(plan.credentials, ["named", "new"].map(user));
-        assert_eq!(plan.surplus_users, ["revoked"]);
-        assert_eq!(plan.different_passwords, ["kept"]);
+        plan.add_acls(
+            SourceAcls::default(),
+            (&[acl(Deny, "User:eve", "pay")].into(), Enforcement::default()),
+            false,
+            false,
+        );
+        assert_eq!((plan.surplus_acls.len(), plan.failure()), (1, None));
+    }
+
+    #[test]
+    fn the_acls_of_groups_are_copied_only_with_their_claim() {
+        let acls = [
+            acl(Allow, "Group:staff", "pay"),
+            acl(Allow, "User:app", "pay"),
+            acl(Deny, "Group:guests", "pay"),
+        ];
+        let plan = |local_acls: &[Acl], claim, prunes| {
+            let mut plan = AccessPlan::default();
+            let local = local_acls.iter().cloned().collect();
+            plan.add_acls(source_of(&acls, with_claim("groups")), (&local, with_claim(claim)), prunes, false);
+            plan
+        };
+        let outcome =
+            |plan: AccessPlan| (plan.groups_claim.is_some(), plan.added_acls.len(), plan.failure().is_some());
+        assert_eq!(outcome(plan(&[], "groups", false)), (false, 3, false));
+        assert_eq!(outcome(plan(&[], "", false)), (true, 3, false));
+        assert_eq!(outcome(plan(&[], "roles", false)), (false, 0, true));
+        assert_eq!(outcome(plan(&[], "roles", true)), (true, 3, false));
+        assert!(plan(&[], "roles", true).needs_confirmation(false));
+        let dormant = [acl(Allow, "Group:former", "pay")];
+        assert_eq!(outcome(plan(&dormant, "", false)), (false, 0, true), "the claim would activate it");
+    }
+
+    #[test]
+    fn a_cluster_is_a_standby_until_a_topic_is_promoted() {
+        let mirror = |states: &[MirrorState], hidden_topics| {
+            let topics = states.iter().map(|&state| v1::MirrorTopicStatus {
+                record: Some(v1::MirroredTopicRecord { state: state.into(), ..Default::default() }),
+                ..Default::default()
+            });
+            [MirrorDescription { topics: topics.collect(), hidden_topics, ..Default::default() }]
+        };
+        assert!(is_standby(&mirror(&[MirrorState::Following, MirrorState::Paused], 0)));
+        assert!(!is_standby(&mirror(&[MirrorState::Following, MirrorState::Promoted], 0)));
+        assert!(!is_standby(&mirror(&[MirrorState::Following], 1)) && !is_standby(&[]));
     }
 
     #[test]
@@ -226,11 +284,13 @@ mod tests {
         let mut plan = AccessPlan {
             added_acls: [cluster.clone(), topic.clone()].concat(),
             removed_acls: topic.to_vec(),
-            credentials: vec![user("eve")],
+            groups_claim: Some("groups".to_owned()),
+            users: UserPlan { credentials: vec![user("eve")], ..UserPlan::default() },
             ..AccessPlan::default()
         };
         let expected = [
             Step::CreateAcls(vec![acl_to_proto(&topic[1])]),
+            Step::SetGroupsClaim("groups".to_owned()),
             Step::CreateAcls(vec![acl_to_proto(&topic[0])]),
             Step::DeleteAcls(vec![acl_to_proto(&topic[0])]),
             Step::DeleteAcls(vec![acl_to_proto(&topic[1])]),
@@ -240,6 +300,6 @@ mod tests {
         ];
         assert_eq!(plan.steps(), expected);
         plan.is_cluster_open = true;
-        assert_eq!(plan.steps()[5..], [Step::CreateAcls(cluster.iter().map(acl_to_proto).collect())]);
+        assert_eq!(plan.steps()[6..], [Step::CreateAcls(cluster.iter().map(acl_to_proto).collect())]);
     }
 }

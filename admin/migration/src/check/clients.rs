@@ -6,7 +6,7 @@ use vltava_kafka_client::{Error, Group, GroupKind};
 
 use super::Report;
 use super::Severity::{Note, Warning};
-use crate::access::{SourceAcls, SourceQuotas};
+use crate::access::{Enforcement, SourceAcls, SourceQuotas};
 use crate::counted;
 use crate::verify::groups::Offsets;
 
@@ -44,7 +44,10 @@ pub fn check_group(group: &Group, offsets: &Offsets, report: &mut Report) -> boo
 
 pub fn check_acls(listing: Result<Option<SourceAcls>, Error>, report: &mut Report) {
     match listing {
-        Ok(Some(acls)) => report_entries("ACL", acls.supported.len(), &acls.unsupported, report),
+        Ok(Some(mut acls)) => {
+            acls.restrict_to(&Enforcement { has_subnets: true, ..acls.enforcement.clone() });
+            report_entries("ACL", acls.supported.len(), &acls.unsupported, report);
+        }
         Ok(None) => {}
         Err(error) => report_unreadable(&error, report),
     }

@@ -84,7 +84,7 @@ pub struct Report {
     pub queues: Section,
     pub schedules: Section,
     pub group_configs: Section,
-    /// Has the entries `acls` and `schemas`.
+    /// Has the entries `acls`, `passwords` and `schemas`.
     pub cluster: Section,
     pub notes: Vec<String>,
 }

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 
 use vltava_kafka_client::{Configs, Topic};
+use vltava_mirror::Selection;
 use vltava_mirror::configs::copied_configs;
-use vltava_proto::v1::{MirrorRecord, MirrorState, MirroredTopicRecord};
+use vltava_proto::v1::{MirrorDescription, MirrorRecord, MirrorState, MirroredTopicRecord};
 
-use super::Report;
 use super::records::Cleanup;
+use super::{Findings, Report};
 
 /// One topic in both clusters.
 pub struct TopicPair<'a> {
@@ -113,6 +114,15 @@ pub fn add_missing(name: &str, mirror: &MirrorRecord, report: &mut Report) {
     }
 }
 
+/// Warns about the topics and groups of a mirror that this cluster does not show to the caller.
+pub fn hidden_parts(mirror: &MirrorDescription) -> Findings {
+    let mut patterns = mirror.settings.iter().flat_map(|it| it.topics.iter().chain(&it.groups));
+    if mirror.hidden_topics == 0 && !patterns.any(|pattern| pattern.contains(Selection::HIDDEN)) {
+        return Findings::default();
+    }
+    Findings::unreadable("some of the mirror's topics or groups", "you may not describe them here", true)
+}
+
 #[cfg(test)]
 mod tests {
     use vltava_kafka_client::Partition;
@@ -139,6 +149,15 @@ mod tests {
 
     fn policy(value: &str) -> BTreeMap<String, String> {
         [("cleanup.policy".to_owned(), value.to_owned())].into()
+    }
+
+    #[test]
+    fn what_the_caller_may_not_describe_is_a_warning() {
+        let warnings = |hidden_topics, group: &str| {
+            let settings = Some(MirrorRecord { groups: vec![group.to_owned()], ..MirrorRecord::default() });
+            hidden_parts(&MirrorDescription { settings, hidden_topics, ..Default::default() }).warnings.len()
+        };
+        assert_eq!([warnings(0, "a"), warnings(1, "a"), warnings(0, Selection::HIDDEN)], [0, 1, 1]);
     }
 
     #[test]

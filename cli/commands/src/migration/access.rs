@@ -16,13 +16,14 @@ use vltava_model::access::{Acl, QuotaEntity, QuotaKey};
 use vltava_proto::v1::mirror_export_request::Subject;
 use vltava_proto::v1::{self, ExportCatalogRequest, QuotaName, QuotaRecord, ScramRecord};
 
+use super::enforcement::source_features;
 use super::source::{export, if_supported};
 use crate::exit::{CliError, CliResult};
 
 /// The wildcard of every enum in an ACL filter.
 const ANY: i8 = 1;
 
-/// `None` if the source has no authorizer.
+/// `None` if the source has no authorizer. The caller adds the groups claim, which needs another permission.
 pub async fn acls(cluster: &Cluster) -> Result<Option<SourceAcls>, Error> {
     let request = DescribeAclsRequest {
         resource_type_filter: ANY,
@@ -39,6 +40,7 @@ pub async fn acls(cluster: &Cluster) -> Result<Option<SourceAcls>, Error> {
     }
     Error::check(response.error_code, "its ACLs, which need Describe on the cluster")?;
     let mut listing = SourceAcls::default();
+    listing.enforcement.has_subnets = source_features(cluster).await?.has_subnets;
     for resource in response.resources {
         for entry in resource.acls {
             let acl = v1::Acl {

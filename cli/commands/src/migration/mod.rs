@@ -3,6 +3,7 @@
 
 mod access;
 mod check;
+mod enforcement;
 mod rollback_plan;
 mod source;
 mod sync_access;

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use prost::Message;
 use tokio::time::{Instant, sleep, timeout};
+use vltava_client::{Admin, ClientError};
 use vltava_kafka::messages::vltava_export_request::VltavaExportRequest;
 use vltava_kafka_client::{Cluster, Error, Metadata, Source};
-use vltava_model::Backoff;
+use vltava_model::{Backoff, ClusterId};
 use vltava_proto::v1::mirror_export_request::Subject;
-use vltava_proto::v1::{MirrorExportRequest, MirrorExportResponse};
+use vltava_proto::v1::{MirrorDescription, MirrorExportRequest, MirrorExportResponse};
 
 use crate::context::Context;
 use crate::exit::{CliError, Failure};
@@ -38,6 +39,16 @@ impl SourceCluster {
             cluster = cluster.expecting_cluster_id(id);
         }
         Ok(Self { cluster, metadata, retry_timeout: context.timeout.unwrap_or(RETRY_TIMEOUT) })
+    }
+
+    /// This cluster's mirrors of the source.
+    pub async fn mirrors(&self, admin: &Admin) -> Result<Vec<MirrorDescription>, ClientError> {
+        let id = ClusterId::of_text(self.metadata.cluster_id.as_deref().unwrap_or_default());
+        let mut mirrors = admin.list_mirrors().await?;
+        mirrors.retain(|mirror| {
+            mirror.settings.as_ref().is_some_and(|it| ClusterId::of_text(&it.source_cluster_id) == id)
+        });
+        Ok(mirrors)
     }
 
     pub async fn retry<T>(&self, attempt: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {

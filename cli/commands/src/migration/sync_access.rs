@@ -6,19 +6,26 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 use vltava_client::Admin;
+use vltava_health::permissions::{Decision, Resource};
 use vltava_kafka_client::Cluster;
 use vltava_metadata::access::quota_from_proto;
-use vltava_migration::access::{AccessPlan, Quotas, Step};
+use vltava_migration::access::{
+    AccessPlan, Enforcement, LocalUsers, Passwords, Quotas, Step, UserPlan, is_standby,
+};
 use vltava_migration::is_denial;
-use vltava_model::access::ResourceType;
-use vltava_proto::v1::{self, AclFilter, AlterUsersRequest, ErrorDetail};
+use vltava_model::Level;
+use vltava_model::access::{AclOperation, ResourceType};
+use vltava_model::configs::table::GROUPS_CLAIM;
+use vltava_proto::v1::{
+    self, AclFilter, AlterConfigsRequest, AlterUsersRequest, ConfigResource, ConfigTarget, ErrorDetail,
+};
 
-use super::access;
 use super::source::SourceCluster;
+use super::{access, enforcement};
 use crate::context::Context;
 use crate::exit::{CliError, CliResult};
 use crate::text::one_line;
-use crate::{acls, client, confirmation, output, quotas};
+use crate::{acls, client, confirmation, output, quotas, times};
 
 /// Copy the source's ACLs and quotas
 #[derive(Args, Debug)]
@@ -26,19 +33,20 @@ use crate::{acls, client, confirmation, output, quotas};
 Examples:
   vltava mirror sync-access kafka.properties --dry-run
   vltava mirror sync-access kafka.properties
-  vltava mirror sync-access primary.properties --with-passwords --prune --yes
+  vltava mirror sync-access primary.properties --with-passwords --prune
 
-This copies once, with your permissions in both clusters. Run it again after changes at the source.")]
+This copies once, with your permissions in both clusters. Run it again after changes at the source.
+It exits with 1 if a change is left out, or if access remains that the source has revoked.")]
 pub struct SyncAccessArgs {
     /// The source's client properties, with bootstrap.servers
     file: PathBuf,
     /// Show the changes without making them
     #[arg(long)]
     dry_run: bool,
-    /// Also remove the ACLs and quotas that the source does not have; users are never removed
+    /// Also remove the ACLs, quotas and users that the source does not have, and overwrite other passwords. Except on a standby without promoted topics, it asks first
     #[arg(long)]
     prune: bool,
-    /// Also create missing users with their password hashes; the source must be Vltava
+    /// Also create missing users with their password hashes, and compare the others; the source must be Vltava
     #[arg(long)]
     with_passwords: bool,
     /// Overwrite this existing user's password with the source's; repeatable
@@ -66,31 +74,37 @@ struct Report<'a> {
     removed_acls: Vec<acls::Entry>,
     set_quotas: Vec<quotas::Quota>,
     removed_quotas: Vec<quotas::Quota>,
+    groups_claim: Option<&'a str>,
+    claim_difference: Option<&'a str>,
     copied_users: BTreeSet<&'a str>,
+    removed_users: &'a [String],
     users_to_create: &'a [String],
     surplus_acls: Vec<acls::Entry>,
     surplus_quotas: Vec<quotas::Quota>,
     surplus_users: &'a [String],
+    #[serde(skip)]
+    is_user_list_complete: bool,
     different_passwords: &'a [String],
     unsupported: &'a [String],
     notes: &'a [&'static str],
 }
 
 pub async fn run(args: SyncAccessArgs, context: &Context) -> CliResult {
-    let source = SourceCluster::connect(&args.file, context).await?.cluster;
+    let connected = SourceCluster::connect(&args.file, context).await?;
+    let source = &connected.cluster;
     let admin = client::admin(context)?;
     let mut plan = AccessPlan::default();
     if !args.skip.contains(&Part::Acls) {
-        plan_acls(&mut plan, &source, &admin, args.prune).await.map_err(unreadable("acls"))?;
+        plan_acls(&mut plan, source, &admin, args.prune).await.map_err(unreadable("acls"))?;
     }
     if !args.skip.contains(&Part::Quotas) {
-        plan_quotas(&mut plan, &source, &admin, args.prune).await.map_err(unreadable("quotas"))?;
+        plan_quotas(&mut plan, source, &admin, args.prune).await.map_err(unreadable("quotas"))?;
     }
     if !args.skip.contains(&Part::Users) {
-        plan_users(&mut plan, &source, &admin, &args).await.map_err(unreadable("users"))?;
+        plan_users(&mut plan, source, &admin, &args).await.map_err(unreadable("users"))?;
     }
     if !args.dry_run {
-        if !args.yes && plan.needs_confirmation() {
+        if !args.yes && plan.needs_confirmation(args.prune && is_standby(&connected.mirrors(&admin).await?)) {
             confirm(&plan).await?;
         }
         for step in plan.steps() {
@@ -100,10 +114,7 @@ pub async fn run(args: SyncAccessArgs, context: &Context) -> CliResult {
         }
     }
     output::print(context.format, &report(&plan, args.dry_run), render)?;
-    match plan.unsupported.len() {
-        0 => Ok(()),
-        count => Err(CliError::failed(format!("{count} of the changes cannot be made"))),
-    }
+    plan.failure().map_or(Ok(()), |cause| Err(CliError::failed(cause)))
 }
 
 fn unreadable(part: &'static str) -> impl FnOnce(CliError) -> CliError {
@@ -111,13 +122,18 @@ fn unreadable(part: &'static str) -> impl FnOnce(CliError) -> CliError {
 }
 
 async fn plan_acls(plan: &mut AccessPlan, source: &Cluster, admin: &Admin, prunes: bool) -> CliResult {
-    let Some(listing) = access::acls(source).await? else {
+    let Some(mut listing) = access::acls(source).await? else {
         plan.notes.push("The source has no authorizer, so no ACLs are copied or removed.");
         return Ok(());
     };
     let local = access::local_acls(admin).await?;
     let is_open = listing.supported != local && allows_without_acls(admin).await?;
-    plan.add_acls(listing, &local, prunes, is_open);
+    listing.enforcement.groups_claim = enforcement::source_claim(source).await?;
+    let enforcement = Enforcement {
+        has_subnets: enforcement::is_local_level(admin, Level::ACL_SUBNETS).await?,
+        groups_claim: Some(enforcement::local_claim(admin).await?),
+    };
+    plan.add_acls(listing, (&local, enforcement), prunes, is_open);
     Ok(())
 }
 
@@ -142,23 +158,36 @@ async fn plan_users(
     admin: &Admin,
     args: &SyncAccessArgs,
 ) -> CliResult {
-    let local: BTreeSet<_> =
-        admin.describe_users(Vec::new()).await?.into_iter().map(|user| user.name).collect();
+    let access = Decision::ask(admin, AclOperation::Describe, Resource::Cluster).await?;
+    let local = LocalUsers {
+        users: admin.describe_users(Vec::new()).await?,
+        prunes: args.prune,
+        caller: access.logged_in_user().map(str::to_owned),
+    };
     if args.with_passwords {
         let credentials = access::credentials(source).await?.ok_or_else(|| {
             CliError::usage("only Vltava 0.4 or later exports passwords: omit --with-passwords, and run `vltava users create`")
         })?;
         let hashes = match access::local_credentials(admin).await {
             Err(error) if is_denial(error.code()) => {
-                plan.notes.push("Passwords are not compared, because you lack the permissions for a backup of this cluster.");
+                plan.has_unread_passwords = true;
                 Vec::new()
             }
             hashes => hashes?,
         };
-        plan.add_credentials(credentials, &local, &hashes, &args.replace_password)
+        // A cluster that cannot store old passwords gets only the new ones.
+        let can_rotate = enforcement::is_local_level(admin, Level::PASSWORD_ROTATION).await?;
+        let now_ms = if can_rotate { times::now_ms() } else { i64::MAX };
+        let [original, own] = [credentials, hashes].map(|records| Passwords::new(records, now_ms));
+        plan.users = UserPlan::of_passwords(&original, &local, &own, &args.replace_password)
             .map_err(CliError::usage)?;
     } else if let Some(users) = access::users(source).await? {
-        plan.add_users(&users, &local);
+        let is_vltava = enforcement::source_features(source).await?.is_vltava;
+        plan.users = UserPlan::of_names(&users, is_vltava, &local);
+        if is_vltava && !local.users.is_empty() {
+            plan.notes
+                .push("Passwords are not compared without --with-passwords, so revoked ones may remain.");
+        }
     } else {
         plan.notes.push(
             "The source cannot list its users (Kafka before 2.7). Add them with `vltava users create`.",
@@ -170,7 +199,8 @@ async fn plan_users(
 async fn confirm(plan: &AccessPlan) -> CliResult {
     if !confirmation::is_possible() {
         return Err(CliError::usage(
-            "this would remove entries, or leave some out: review it with --dry-run, then add --yes",
+            "this would leave entries out, or remove some from a cluster that has a promoted topic or is no \
+             standby of this source: review it with --dry-run, then add --yes",
         ));
     }
     let is_confirmed = confirmation::ask(format!("{}Continue? [y/N] ", render(&report(plan, true)))).await?;
@@ -190,6 +220,20 @@ async fn apply(admin: &Admin, step: Step) -> CliResult {
             let results = admin.delete_acls(acls.iter().map(exact_filter).collect(), false).await?;
             first_error(results.into_iter().map(|result| result.error))
         }
+        Step::SetGroupsClaim(claim) => {
+            let target = Some(ConfigTarget { resource: ConfigResource::Cluster.into(), name: String::new() });
+            let mut request = AlterConfigsRequest { target, ..Default::default() };
+            match claim.is_empty() {
+                true => request.clear.push(GROUPS_CLAIM.name().to_owned()),
+                false => _ = request.set.insert(GROUPS_CLAIM.name().to_owned(), claim),
+            }
+            admin.alter_configs(request).await?;
+            Ok(())
+        }
+        Step::DeleteUsers(delete) => {
+            let results = admin.alter_users(AlterUsersRequest { delete, ..Default::default() }).await?;
+            first_error(results.into_iter().map(|result| result.error))
+        }
         Step::SetUsers(set) => {
             let results = admin.alter_users(AlterUsersRequest { set, ..Default::default() }).await?;
             first_error(results.into_iter().map(|result| result.error))
@@ -204,12 +248,16 @@ fn report(plan: &AccessPlan, dry_run: bool) -> Report<'_> {
         removed_acls: plan.removed_acls.iter().map(acls::Entry::from).collect(),
         set_quotas: quota_views(&plan.set_quotas),
         removed_quotas: quota_views(&plan.removed_quotas),
-        copied_users: plan.credentials.iter().map(|user| user.name.as_str()).collect(),
-        users_to_create: &plan.users_to_create,
+        groups_claim: plan.groups_claim.as_deref(),
+        claim_difference: plan.claim_difference.as_deref(),
+        removed_users: &plan.users.removed,
+        copied_users: plan.users.credentials.iter().map(|user| user.name.as_str()).collect(),
+        users_to_create: &plan.users.to_create,
         surplus_acls: plan.surplus_acls.iter().map(acls::Entry::from).collect(),
         surplus_quotas: quota_views(&plan.surplus_quotas),
-        surplus_users: &plan.surplus_users,
-        different_passwords: &plan.different_passwords,
+        surplus_users: &plan.users.surplus,
+        is_user_list_complete: plan.users.is_source_complete,
+        different_passwords: &plan.users.different_passwords,
         unsupported: &plan.unsupported,
         notes: &plan.notes,
     }
@@ -260,6 +308,12 @@ fn render(report: &Report<'_>) -> String {
             sections.push(format!("{verb} these quotas:\n{}", quotas::table(entries)));
         }
     }
+    if let Some(claim) = report.groups_claim {
+        sections.push(format!("{copied} the config {}={}\n", GROUPS_CLAIM.name(), one_line(claim)));
+    }
+    if !report.removed_users.is_empty() {
+        sections.push(format!("{removed} these users: {}\n", one_line(&report.removed_users.join(", "))));
+    }
     if !report.copied_users.is_empty() {
         let names = Vec::from_iter(report.copied_users.iter().copied()).join(", ");
         sections.push(format!("{copied} these users: {}\n", one_line(&names)));
@@ -272,16 +326,25 @@ fn render(report: &Report<'_>) -> String {
         let table = quotas::table(&report.surplus_quotas);
         sections.push(format!("The source does not have these quotas. Remove them with --prune:\n{table}"));
     }
+    if let Some(difference) = report.claim_difference {
+        sections.push(format!(
+            "{}. Copy it with --prune, and repeat that if it first has to remove ACLs of groups.\n",
+            one_line(difference)
+        ));
+    }
     if !report.surplus_users.is_empty() {
         let names = one_line(&report.surplus_users.join(", "));
-        sections.push(format!(
-            "The source does not list these users. Remove revoked ones with `vltava users delete`: {names}\n"
-        ));
+        let remedy = match report.is_user_list_complete {
+            true => "Remove them with --prune, which spares your own user",
+            false => "Remove revoked ones with `vltava users delete`",
+        };
+        sections.push(format!("The source does not list these users. {remedy}: {names}\n"));
     }
     if !report.different_passwords.is_empty() {
         let names = one_line(&report.different_passwords.join(", "));
         sections.push(format!(
-            "These users keep another password hash than at the source. Copy it with --replace-password: {names}\n"
+            "These users keep another password hash than at the source. Copy it with --prune, or for your own user with \
+             --replace-password: {names}\n"
         ));
     }
     if !report.users_to_create.is_empty() {

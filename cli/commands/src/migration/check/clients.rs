@@ -10,8 +10,8 @@ use vltava_migration::check::{Report, clients};
 use vltava_mirror::Selection;
 
 use super::CONCURRENT_REQUESTS;
-use crate::migration::access;
 use crate::migration::source::SourceCluster;
+use crate::migration::{access, enforcement};
 
 pub async fn check_groups(source: &SourceCluster, selection: &Selection, report: &mut Report) {
     let groups = source.retry(async || source.cluster.list_groups(&source.metadata).await).await;
@@ -39,7 +39,12 @@ pub async fn check_groups(source: &SourceCluster, selection: &Selection, report:
 }
 
 pub async fn check_access(source: &SourceCluster, target: Option<&Admin>, report: &mut Report) {
-    clients::check_acls(access::acls(&source.cluster).await, report);
+    let mut acls = access::acls(&source.cluster).await;
+    if let Ok(Some(acls)) = &mut acls {
+        // Without the permission to read it, the Deny ACLs of groups get a warning.
+        acls.enforcement.groups_claim = enforcement::source_claim(&source.cluster).await.ok().flatten();
+    }
+    clients::check_acls(acls, report);
     clients::check_quotas(access::quotas(&source.cluster).await, report);
     let mut existing = BTreeSet::new();
     // If the target's users cannot be read, all of the source's are listed.

@@ -3,60 +3,68 @@
 
 use bytes::Bytes;
 use vltava_kafka_client::TopicPartition;
-use vltava_migration::access::different_passwords;
+use vltava_migration::access::{Enforcement, Passwords, SourceAcls};
 use vltava_migration::verify::schemas::{self, Schemas};
 use vltava_migration::verify::{Findings, Report};
-use vltava_model::ErrorCode;
+use vltava_model::access::acl::GROUP_PREFIX;
+use vltava_model::configs::table::GROUPS_CLAIM;
 use vltava_model::schema_registry::TOPIC;
+use vltava_model::{ErrorCode, Level};
 
 use super::reader::{Clusters, Logs, ReadError, Side};
-use crate::migration::access;
+use crate::migration::{access, enforcement};
+use crate::times;
 
 pub async fn compare(clusters: &Clusters, report: &mut Report) {
     let acls = compare_acls(clusters).await.unwrap_or_else(|error| error.findings("ACLs"));
     report.cluster.add("acls", acls.into_warnings());
-    let passwords =
-        compare_passwords(clusters).await.unwrap_or_else(|error| error.findings("passwords")).into_warnings();
-    if !passwords.warnings.is_empty() {
-        report.cluster.add("passwords", passwords);
-    }
+    let passwords = compare_passwords(clusters).await.unwrap_or_else(|error| error.findings("passwords"));
+    report.cluster.add("passwords", passwords.into_warnings());
     let schemas = compare_schemas(clusters).await.unwrap_or_else(|error| error.findings("schemas"));
     report.cluster.add("schemas", schemas.into_warnings());
 }
 
 async fn compare_acls(clusters: &Clusters) -> Result<Findings, ReadError> {
-    let source = &clusters.source;
-    let Some(acls) = source.retry(async || access::acls(&source.cluster).await).await? else {
+    let Clusters { source, admin, .. } = clusters;
+    let Some(mut acls) = source.retry(async || access::acls(&source.cluster).await).await? else {
         return Ok(Findings::default());
     };
-    Ok(acls.compare(&access::local_acls(&clusters.admin).await.map_err(ReadError::fatal)?))
+    let has_subnets = enforcement::is_local_level(admin, Level::ACL_SUBNETS).await?;
+    let mut local = Enforcement { has_subnets, groups_claim: None };
+    let mut findings = Findings::default();
+    match claims(clusters, &acls).await {
+        Ok(claims) => [acls.enforcement.groups_claim, local.groups_claim] = claims,
+        Err(error) => {
+            findings = error.findings(GROUPS_CLAIM.name());
+            // The entries can still be compared, as if the claims were equal.
+            acls.enforcement.groups_claim = Some(String::new());
+        }
+    }
+    findings.merge(acls.compare(&access::local_acls(admin).await.map_err(ReadError::fatal)?, &local));
+    Ok(findings)
 }
 
-/// Only a Vltava source exports hashes, and only to its administrators. Other users can still pass a strict comparison.
+/// The source's groups claim and this cluster's, which is read only if it matters.
+async fn claims(clusters: &Clusters, acls: &SourceAcls) -> Result<[Option<String>; 2], ReadError> {
+    let Clusters { source, admin, .. } = clusters;
+    let claim = source.retry(async || enforcement::source_claim(&source.cluster).await).await?;
+    if claim.is_none() && !acls.supported.iter().any(|acl| acl.principal.starts_with(GROUP_PREFIX)) {
+        return Ok([None, None]);
+    }
+    Ok([claim, Some(enforcement::local_claim(admin).await.map_err(ReadError::fatal)?)])
+}
+
+/// Only a Vltava source exports hashes, and only to its administrators.
 async fn compare_passwords(clusters: &Clusters) -> Result<Findings, ReadError> {
     let compare = async || {
-        let original = access::credentials(&clusters.source.cluster).await?.unwrap_or_default();
-        if original.is_empty() {
-            return Ok(Vec::new());
-        }
-        Ok(different_passwords(&original, &access::local_credentials(&clusters.admin).await?))
+        let Some(original) = access::credentials(&clusters.source.cluster).await? else {
+            return Ok(Findings::default());
+        };
+        let local = access::local_credentials(&clusters.admin).await?;
+        let now_ms = times::now_ms();
+        Ok(Passwords::new(original, now_ms).compare(&Passwords::new(local, now_ms)))
     };
-    let users = match clusters.retry(compare).await {
-        Err(error) if error.is_denied => {
-            eprintln!(
-                "note: passwords are not compared, because that needs the permission Alter on both clusters"
-            );
-            Vec::new()
-        }
-        users => users?,
-    };
-    let warnings = users.iter().map(|user| {
-        format!(
-            "user {user} has another password hash than at the source: copy it with `vltava mirror sync-access \
-             --with-passwords --replace-password`"
-        )
-    });
-    Ok(Findings { warnings: warnings.collect(), ..Findings::default() })
+    clusters.retry(compare).await
 }
 
 async fn compare_schemas(clusters: &Clusters) -> Result<Findings, ReadError> {

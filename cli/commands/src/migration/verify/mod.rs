@@ -17,10 +17,10 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures_util::{StreamExt, stream};
-use vltava_migration::verify::topic::add_missing;
+use vltava_migration::verify::topic::{add_missing, hidden_parts};
 use vltava_migration::verify::{Findings, Report, Section};
 use vltava_mirror::{Overrides, Selection};
-use vltava_model::{ClusterId, Offset};
+use vltava_model::Offset;
 use vltava_node::config::parse_duration;
 use vltava_proto::v1::{MirrorDescription, MirrorRecord, MirrorState};
 
@@ -63,7 +63,7 @@ pub struct VerifyArgs {
     /// How long to wait for records, and then for the progress of queues and schedules, that are not copied yet
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     wait: Duration,
-    /// Also exit with 1 on a warning, such as a different ACL or a missing permission
+    /// Also exit with 1 on a warning, such as a different ACL, or anything that was not compared for lack of a permission
     #[arg(long)]
     strict: bool,
 }
@@ -78,13 +78,7 @@ pub async fn run(args: VerifyArgs, context: &Context) -> CliResult {
     let source = SourceCluster::connect(&args.file, context).await?;
     let admin = client::admin(context)?;
     let cluster_id = source.metadata.cluster_id.as_deref().unwrap_or_default();
-    let mut mirrors = admin.list_mirrors().await?;
-    mirrors.retain(|mirror| {
-        mirror
-            .settings
-            .as_ref()
-            .is_some_and(|it| ClusterId::of_text(&it.source_cluster_id) == ClusterId::of_text(cluster_id))
-    });
+    let mirrors = source.mirrors(&admin).await?;
     let mirrored_topics =
         mirrors.iter().flat_map(|mirror| &mirror.topics).map(|topic| topic.name.clone()).collect();
     let mirrors = select_mirrors(mirrors, cluster_id, &args)?;
@@ -93,7 +87,7 @@ pub async fn run(args: VerifyArgs, context: &Context) -> CliResult {
     for mirror in &mirrors {
         compare_mirror(&clusters, mirror, &args, &mut report).await?;
     }
-    let has_topics = !report.topics.0.is_empty();
+    let has_topics = report.topics.0.keys().any(|name| name != "*");
     for settings in mirrors.iter().filter_map(|mirror| mirror.settings.as_ref()) {
         find_missing_topics(&clusters.source, settings, &args, &mut report)?;
     }
@@ -117,6 +111,9 @@ async fn compare_mirror(
     let overrides =
         Overrides::new(settings.configs.iter().map(|it| (&it.name, &it.value))).map_err(CliError::failed)?;
     let selection = Selection::new(&settings.groups, &settings.exclude_groups).map_err(CliError::failed)?;
+    if args.topic.is_empty() {
+        report.topics.add("*", hidden_parts(mirror));
+    }
     let mut plans = Vec::new();
     for topic in mirror.topics.iter().filter(|topic| args.includes(&topic.name)) {
         let record = topic.record.clone().unwrap_or_default();
