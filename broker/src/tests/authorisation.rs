@@ -255,7 +255,8 @@ fn group_rows() -> Vec<Row> {
     let readers = (Read, ResourceType::Group, READERS);
     vec![
         row("GroupAdmin/ListGroups", [workers(Describe)], ListGroupsRequest::default()).shows(WORKERS),
-        row("GroupAdmin/ListGroups", [cluster(Describe)], ListGroupsRequest::default()).shows(WORKERS),
+        row("GroupAdmin/ListGroups", [cluster(Operation::Alter)], ListGroupsRequest::default())
+            .shows(WORKERS),
         row("GroupAdmin/DescribeGroup", [workers(Describe), orders(Describe)], describe).shows(ORDERS),
         row("GroupAdmin/AlterGroupOffsets", [workers(Read), orders(Read)], alter),
         row("ConsumerGroup/Subscribe", [workers(Read), orders(Describe)], join(WORKERS, "")),
