@@ -33,10 +33,12 @@ pub fn decide(view: &View, request: &AlterUsersRequest) -> Result<Decision<Alter
     let mut new = BTreeSet::new();
     let mut records = Vec::new();
     let mut results = Vec::with_capacity(request.set.len() + request.delete.len());
-    let mut add_result = |name: &str, decided: Result<MetadataRecord, Refusal>| {
-        let error = decided.map(|record| records.push(record)).err().map(Into::into);
+    let mut add_result = |name: &str, decided: Result<Vec<MetadataRecord>, Refusal>| {
+        let error = decided.map(|decided| records.extend(decided)).err().map(Into::into);
         results.push(UserResult { name: name.to_owned(), error });
     };
+    let is_changed =
+        |name: &str, mechanism: ScramMechanism| counts.contains_key(&(name, mechanism.number().into()));
     for change in &request.set {
         let name = &*change.name;
         let record = check_unique(name, change.mechanism).and_then(|()| {
@@ -47,7 +49,9 @@ pub fn decide(view: &View, request: &AlterUsersRequest) -> Result<Decision<Alter
                 }
                 new.insert(name);
             }
-            Ok(record::scram(name, &credential))
+            let outdated = outdated_by(known, name, &credential).filter(|other| !is_changed(name, *other));
+            let removals = outdated.map(|other| record::scram_removed(name, other));
+            Ok([record::scram(name, &credential)].into_iter().chain(removals).collect())
         });
         add_result(name, record);
     }
@@ -55,26 +59,36 @@ pub fn decide(view: &View, request: &AlterUsersRequest) -> Result<Decision<Alter
         let record = check_unique(&change.name, change.mechanism).and_then(|()| {
             let mechanism = mechanism(change.mechanism)?;
             match known.credential(&change.name, mechanism) {
-                Some(_) => Ok(record::scram_removed(&change.name, mechanism)),
+                Some(_) => Ok(vec![record::scram_removed(&change.name, mechanism)]),
                 None => Err(missing(&change.name, mechanism)),
             }
         });
         add_result(&change.name, record);
     }
     for name in &request.finish_rotation {
-        let is_changed = |it: &ScramMechanism| counts.contains_key(&(name.as_str(), it.number().into()));
-        let finished = match ScramMechanism::ALL.iter().any(is_changed) {
+        let finished = match ScramMechanism::ALL.iter().any(|mechanism| is_changed(name, *mechanism)) {
             true => Err(changed_twice()),
             false => finish_rotation(known, name),
         };
-        let error = finished.map(|finished| records.extend(finished)).err().map(Into::into);
-        results.push(UserResult { name: name.clone(), error });
+        add_result(name, finished);
     }
     let secret = if new.is_empty() { None } else { login_secret(view) };
     let records = secret.into_iter().chain(records).collect();
     let mut decision = Decision { records, response: AlterUsersResponse { results, metadata_offset: 0 } };
     decision.response.metadata_offset = decision.offset_after(view).get();
     Ok(decision)
+}
+
+/// The other mechanisms that would still accept the password that `new` replaces. Kafka's tools replace one mechanism at a time,
+/// while ours derive all keys of a password with one salt.
+fn outdated_by(
+    known: &AccessImage,
+    name: &str,
+    new: &ScramCredential,
+) -> impl Iterator<Item = ScramMechanism> {
+    let replaced = known.credential(name, new.mechanism).filter(|stored| stored.salt != new.salt);
+    let others = known.credentials(name).iter().filter(|it| it.mechanism != new.mechanism);
+    others.filter(move |other| replaced.is_some_and(|it| it.salt == other.salt)).map(|other| other.mechanism)
 }
 
 fn changed_twice() -> Refusal {

@@ -290,8 +290,10 @@ fn why_no_super_user(config: &SecurityConfig, subject: &str) -> Option<String> {
 
 /// Derives a user's credential for each mechanism.
 fn hash(user: &PasswordUser) -> Result<Vec<ScramCredential>, ScramCredentialError> {
+    // The shared salt tells the controller that these keys stand for one password.
+    let salt = scram::salt(rand::random());
     let credential = |mechanism: &ScramMechanism| {
-        scram::credential(*mechanism, &user.password, scram::salt(rand::random()), scram::ITERATIONS)
+        scram::credential(*mechanism, &user.password, salt.clone(), scram::ITERATIONS)
     };
     ScramMechanism::ALL.iter().map(credential).collect()
 }

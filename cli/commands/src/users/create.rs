@@ -104,9 +104,10 @@ impl CreateArgs {
     }
 
     fn keys_of(&self, password: &str) -> CliResult<Vec<ScramRecord>> {
+        // The shared salt tells the controller that these keys stand for one password.
+        let salt = scram::salt(rand::random());
         let key = |mechanism: &ScramMechanism| {
-            let salt = scram::salt(rand::random());
-            let made = scram::credential(*mechanism, password, salt, self.iterations);
+            let made = scram::credential(*mechanism, password, salt.clone(), self.iterations);
             made.map(|credential| credential_to_proto(&self.name, &credential)).map_err(CliError::usage)
         };
         self.mechanisms().iter().map(key).collect()
@@ -196,7 +197,7 @@ mod tests {
         let args = parse(&["--generate"]).unwrap();
         let request = args.request(&[]);
         assert_eq!(request.set.len(), ScramMechanism::ALL.len());
-        assert_ne!(request.set[0].salt, request.set[1].salt);
+        assert_eq!(request.set[0].salt, request.set[1].salt);
         let password = args.generated.as_ref().unwrap();
         for record in &request.set {
             let (_, made) = vltava_metadata::access::credential_from_proto(record).unwrap();

@@ -201,6 +201,27 @@ fn a_subnet_must_be_well_formed_and_needs_a_finalized_upgrade() {
 }
 
 /// A request to rotate alice's password to the one whose stored key is made of this byte.
+#[test]
+fn replacing_one_mechanism_removes_the_other_keys_of_the_same_password() {
+    use ScramMechanism::{Sha256, Sha512};
+    let salted =
+        |mechanism, salt: &'static str| ScramRecord { salt: salt.into(), ..password("ann", mechanism) };
+    let salts_after = |stored: [&'static str; 2], set: &[ScramRecord]| {
+        let mut cluster = Cluster::new();
+        alter(&mut cluster, &[salted(Sha256, stored[0]), salted(Sha512, stored[1])], &[]);
+        alter(&mut cluster, set, &[]);
+        Vec::from_iter(cluster.view().image.access().credentials("ann").iter().map(|it| it.salt.clone()))
+    };
+    assert_eq!(salts_after(["a", "a"], &[salted(Sha512, "c")]), ["c"]);
+    assert_eq!(salts_after(["a", "b"], &[salted(Sha512, "c")]), ["a", "c"], "they were set separately");
+    assert_eq!(
+        salts_after(["a", "a"], &[salted(Sha512, "a")]),
+        ["a", "a"],
+        "a copy may come in two requests"
+    );
+    assert_eq!(salts_after(["a", "a"], &[salted(Sha256, "c"), salted(Sha512, "d")]), ["c", "d"]);
+}
+
 fn rotation(key: u8) -> ScramRecord {
     let old = Some(v1::OldPassword { valid_until_ms: 7, ..v1::OldPassword::default() });
     ScramRecord { stored_key: vec![key; 32].into(), old, ..password("alice", ScramMechanism::Sha256) }

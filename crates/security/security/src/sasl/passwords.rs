@@ -97,7 +97,10 @@ impl PasswordVerifier {
 
     /// A credential for a user that does not exist: always the same for a name, and without a known password.
     fn decoy(&self, name: &str, mechanism: ScramMechanism) -> ScramCredential {
-        let tag = hmac::sign(&self.decoys, format!("{mechanism} {name}").as_bytes());
+        let tag = |mechanism| hmac::sign(&self.decoys, format!("{mechanism} {name}").as_bytes());
+        // Some users have one salt for both mechanisms and others have two, so the same goes for those that do not exist.
+        let [first, own] = [ScramMechanism::Sha256, mechanism].map(tag);
+        let tag = if first.as_ref()[SALT_RANDOMNESS] % 2 == 0 { first } else { own };
         let seed: &[u8] = tag.as_ref();
         let mut random = [0; SALT_RANDOMNESS];
         random.copy_from_slice(&seed[..SALT_RANDOMNESS]);
@@ -173,7 +176,6 @@ mod tests {
             salt_of(&PasswordVerifier::new(b"cluster", &[2; 32]), "eve", ScramMechanism::Sha256)
         );
         assert_ne!(first, salt_of(&passwords, "eva", ScramMechanism::Sha256));
-        assert_ne!(first, salt_of(&passwords, "eve", ScramMechanism::Sha512));
         assert_ne!(first, salt_of(&PasswordVerifier::new(b"other", &[1; 32]), "eve", ScramMechanism::Sha256));
     }
 }

@@ -184,6 +184,18 @@ fn a_client_cannot_tell_which_users_exist() {
 }
 
 #[test]
+fn equal_salts_for_both_mechanisms_do_not_show_who_exists() {
+    let (verifier, users) =
+        (PasswordVerifier::new(b"secret", &[0; 32]), Broker::new("alice", "secret").users);
+    let has_one_salt = |name: &String| {
+        let salt = |mechanism| verifier.find(&users, name, mechanism).credential.salt;
+        salt(ScramMechanism::Sha256) == salt(ScramMechanism::Sha512)
+    };
+    let count = (0..100).map(|number| format!("user-{number}")).filter(has_one_salt).count();
+    assert!((30..70).contains(&count), "{count}");
+}
+
+#[test]
 fn a_server_without_the_credential_is_detected() {
     let mut broker = Broker::new("alice", "secret");
     let mut forged = broker.users.credential("alice", ScramMechanism::Sha256).unwrap();
