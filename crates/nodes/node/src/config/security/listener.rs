@@ -6,7 +6,7 @@ use vltava_security::sasl::Mechanism;
 use vltava_transport::{ClientAuth, Pem, ServerTlsOptions, StorePasswords};
 
 use super::tokens::JWKS_URL;
-use super::{CLIENT_AUTH, KerberosConfig, PROTOCOLS, PasswordUser, TokensConfig};
+use super::{CLIENT_AUTH, KerberosConfig, MAPPING_RULES, PROTOCOLS, PasswordUser, TokensConfig};
 use crate::config::address::{ListenerName, SecurityProtocol};
 use crate::config::build::ConfigBuilder;
 use crate::config::names;
@@ -44,9 +44,21 @@ impl ConfigBuilder {
         warnings: &mut Vec<String>,
     ) -> ListenerSecurity {
         self.check_protocol(listener, protocol);
-        let rules = self.text(self.name_for(listener, "ssl.principal.mapping.rules"));
+        let rules = self.text(self.name_for(listener, MAPPING_RULES));
         let users = self.list(self.name_for(listener, "sasl.server.users"));
         let tls = if protocol.has_tls() { self.server_tls(listener, protocol, warnings) } else { None };
+        let client_auth = self.name_for(listener, CLIENT_AUTH);
+        let asks_for_certificate =
+            client_auth != CLIENT_AUTH && self.text(client_auth).as_deref() == Some("required");
+        if asks_for_certificate && !protocol.has_tls() {
+            let problem =
+                format!("{listener} uses {}, so its clients need no certificate", protocol.as_str());
+            self.report_security_gap(
+                client_auth,
+                problem,
+                format!("give it TLS in `{PROTOCOLS}`, or remove this"),
+            );
+        }
         let mechanisms =
             if protocol.has_logins() { self.mechanisms(listener, protocol, warnings) } else { Vec::new() };
         ListenerSecurity {
@@ -93,11 +105,15 @@ impl ConfigBuilder {
         let (client_auth, key) = self.client_auth(listener, protocol);
         if client_auth != ClientAuth::None && truststore.is_none() {
             let problem = "clients' certificates can't be checked without a truststore";
-            let advice = "set `ssl.truststore.location` to a PEM file with those of their authorities";
+            let advice = format!(
+                "name a PEM file with those of their authorities, as in `{}`",
+                self.assignment("ssl.truststore.location", "ca.pem", "ca.pem")
+            );
             if self.has_client_auth(listener) || *listener != ListenerName::Controller {
                 self.reject(key, problem, advice);
             } else {
-                let opening = "listener.name.controller.ssl.client.auth = \"none\"";
+                let opening = names::for_listener(self.written_name(listener), CLIENT_AUTH);
+                let opening = self.assignment(&opening, "none", "none");
                 self.report_security_gap(
                     key,
                     problem,

@@ -26,6 +26,7 @@ use zeroize::Zeroizing;
 pub use self::kerberos::KerberosConfig;
 pub use self::listener::ListenerSecurity;
 pub(super) use self::open_listeners::KafkaSyntax;
+pub(super) use self::tokens::NODE_RULE_START;
 pub use self::tokens::TokensConfig;
 use super::address::{ListenerName, Listeners, SecurityProtocol};
 use super::build::ConfigBuilder;
@@ -34,6 +35,7 @@ use super::property::Value;
 
 const PROTOCOLS: &str = "listener.security.protocol.map";
 const CLIENT_AUTH: &str = "ssl.client.auth";
+const MAPPING_RULES: &str = "ssl.principal.mapping.rules";
 
 #[derive(Clone, Debug)]
 pub struct SecurityConfig {
@@ -116,6 +118,7 @@ impl ConfigBuilder {
         }
         self.check_keystores(&secured);
         self.check_prefixes(&secured);
+        self.check_mapped_names(&secured);
         let http = secured.get(&ListenerName::Http).map(|http| http.protocol);
         let is_open = http != Some(SecurityProtocol::Ssl)
             && !secured.values().any(|listener| listener.protocol.has_logins());

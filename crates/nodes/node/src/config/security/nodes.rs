@@ -69,6 +69,11 @@ impl ConfigBuilder {
     /// other nodes.
     pub(super) fn check_node_permissions(&mut self, config: &SecurityConfig, warnings: &mut Vec<String>) {
         if !config.authorizer {
+            if !config.super_users.is_empty() {
+                warnings.push(format!(
+                    "`super.users` has no effect without `{AUTHORIZER}`: every user has every permission"
+                ));
+            }
             return;
         }
         let anonymous = Principal::anonymous();

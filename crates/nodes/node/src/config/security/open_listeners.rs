@@ -2,6 +2,7 @@
 //! operator expects a closed node, and any open listener grants what the password or certificate protects.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::rc::Rc;
 
 use super::{CLIENT_AUTH, ListenerSecurity, PROTOCOLS, SecurityConfig};
@@ -49,10 +50,15 @@ impl ConfigBuilder {
             is_on_network(name)
                 || (*name == ListenerName::Grpc && has_console && is_on_network(&ListenerName::Http))
         };
-        let open = security
-            .listeners
-            .iter()
-            .filter(|(name, it)| is_reachable(name) && self.is_open_by_default(name, it));
+        // During a migration to TLS, the operator has written that plaintext clients remain.
+        let is_migrating = [ListenerName::Grpc, ListenerName::Controller].iter().any(|name| {
+            security.listeners.get(name).and_then(|it| it.tls.as_ref()).is_some_and(|tls| tls.plaintext_too)
+        });
+        let open = security.listeners.iter().filter(|(name, it)| {
+            is_reachable(name)
+                && self.is_open_by_default(name, it)
+                && (it.protocol.has_tls() || !is_migrating)
+        });
         let open: Vec<&ListenerName> = open.map(|(name, _)| name).collect();
         if open.is_empty() {
             return;
@@ -82,12 +88,9 @@ impl ConfigBuilder {
             (ListenerName::Http, _) | (ListenerName::Controller, SecurityProtocol::Ssl) => false,
             (_, SecurityProtocol::SaslPlaintext | SecurityProtocol::SaslSsl) => false,
             (_, SecurityProtocol::Ssl) => !self.has_client_auth(name),
-            // Any other name has an entry in the map, or is that of its protocol. During a migration to TLS, the operator
-            // has written that plaintext clients remain.
+            // Any other name has an entry in the map, or is that of its protocol.
             (_, SecurityProtocol::Plaintext) => {
-                ListenerName::ALL.contains(name)
-                    && self.protocol_property(name) != PROTOCOLS
-                    && self.boolean("ssl.plaintext.enable") != Some(true)
+                ListenerName::ALL.contains(name) && self.protocol_property(name) != PROTOCOLS
             }
         }
     }
@@ -124,20 +127,24 @@ impl ConfigBuilder {
         remedy
     }
 
-    fn written_name<'a>(&'a self, name: &'a ListenerName) -> &'a ListenerName {
+    pub(super) fn written_name<'a>(&'a self, name: &'a ListenerName) -> &'a ListenerName {
         self.kafka_syntax
             .as_ref()
             .filter(|_| *name == ListenerName::Controller)
             .map_or(name, |it| &it.controller)
     }
 
-    /// The lines to paste, in the syntax of the user's config. The map is complete, because it replaces the present one.
+    /// A property with its value, in the syntax of the user's config.
+    pub(super) fn assignment(&self, name: &str, plain: &str, toml: impl fmt::Debug) -> String {
+        match &self.kafka_syntax {
+            Some(syntax) => format!("{}={plain}", (syntax.spell)(name)),
+            None => format!("{name} = {toml:?}"),
+        }
+    }
+
+    /// The lines to paste. The map is complete, because it replaces the present one.
     fn lines(&self, remedy: Remedy) -> String {
-        let line = |name: &str, plain: &str, toml: String| match &self.kafka_syntax {
-            Some(syntax) => format!("    {}={plain}\n", (syntax.spell)(name)),
-            None => format!("    {name} = {toml}\n"),
-        };
-        let mut lines = String::new();
+        let mut lines = Vec::new();
         if !remedy.protocols.is_empty() {
             let written = self.list(PROTOCOLS);
             let written = written
@@ -151,10 +158,10 @@ impl ConfigBuilder {
             );
             let entries =
                 Vec::from_iter(map.iter().map(|(name, protocol)| format!("{name}:{}", protocol.as_str())));
-            lines += &line(PROTOCOLS, &entries.join(","), format!("{entries:?}"));
+            lines.push(self.assignment(PROTOCOLS, &entries.join(","), &entries));
         }
-        lines.extend(remedy.properties.iter().map(|(name, value)| line(name, value, format!("{value:?}"))));
-        lines
+        lines.extend(remedy.properties.iter().map(|(name, value)| self.assignment(name, value, value)));
+        lines.iter().map(|line| format!("    {line}\n")).collect()
     }
 }
 

@@ -181,6 +181,31 @@ fn the_migration_to_tls_keeps_its_plaintext_listener_until_the_last_step() {
     };
     config("ssl.plaintext.enable = true").unwrap();
     assert!(config("").unwrap_err().to_string().contains("could use KAFKA without"));
+
+    let without_tls = "listeners = ['KAFKA://h:1', 'GRPC://h:3', 'CONTROLLER://h:7093']\n\
+                       listener.security.protocol.map = ['KAFKA:SASL_PLAINTEXT']\nssl.plaintext.enable = true";
+    assert!(parse(without_tls).unwrap_err().to_string().contains("could use GRPC and CONTROLLER without"));
+}
+
+#[test]
+fn tokens_beside_mapped_certificate_names_need_a_written_prefix() {
+    let config = |rules: &str, more: &str| {
+        let tokens = format!("sasl.oauthbearer.jwks.endpoint.url = 'https://id/keys'\n{CLAIMS}");
+        parse(&format!("{TLS}{tokens}ssl.principal.mapping.rules = '{rules}'\n{more}"))
+            .map_err(|it| it.to_string())
+    };
+    let shortening = "RULE:^CN=(.*)$/$1/";
+    for rules in [shortening.to_owned(), format!("{NODE_RULE_START}node/,{shortening}")] {
+        let error = config(&rules, "").unwrap_err();
+        for line in
+            ["sasl.oauthbearer.principal.prefix = \"sso:\"", "sasl.oauthbearer.principal.prefix = \"\""]
+        {
+            assert!(error.contains(line), "{error}");
+            config(&rules, line).unwrap();
+        }
+    }
+    config("DEFAULT", "").unwrap();
+    config(&format!("{NODE_RULE_START}node/"), "").unwrap();
 }
 
 /// The rolling restarts by which a running cluster gets TLS.
@@ -234,6 +259,7 @@ fn invalid_security_settings_are_errors() {
         ),
         (TLS.to_owned() + "ssl.keystore.key = \"-----BEGIN PRIVATE KEY-----\"\n", "says the same as `ssl.keystore.location`"),
         (map("KAFKA:SSL") + "ssl.keystore.key = \"-----BEGIN PRIVATE KEY-----\"\n", "has no certificate; add"),
+        ("listener.name.kafka.ssl.client.auth = 'required'\n".into(), "KAFKA uses PLAINTEXT, so its clients need no certificate"),
         ("ssl.keystore.type = \"JCEKS\"\n".into(), "\"JCEKS\" is not supported; convert it: `keytool"),
         ("sasl.kerberos.principal.to.local.rules = \"RULE:[1]\"\n".into(), "is not a valid rule"),
         ("security.inter.broker.protocol = \"SASL_SSL\"\n".into(), "write SSL"),
@@ -264,6 +290,7 @@ fn legal_but_unsafe_settings_are_warnings() {
         (map("KAFKA:SASL_PLAINTEXT") + open, "KAFKA accepts passwords without encryption (PLAIN)"),
         ("metrics.anonymous.enable = false\n".into(), "HTTP accepts credentials without encryption"),
         (everybody.into(), "has every permission"),
+        ("super.users = 'User:admin'\n".into(), "has no effect without `authorizer.class.name`"),
         (
             "authorizer.class.name = \"StandardAuthorizer\"\nallow.everyone.if.no.acl.found = true\n".into(),
             "once an access control list names the cluster",

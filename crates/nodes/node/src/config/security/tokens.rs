@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use vltava_security::sasl::token::TokenRules;
-use vltava_transport::{Pem, WebOptions};
+use vltava_transport::{ClientAuth, Pem, WebOptions};
 
-use super::ListenerSecurity;
+use super::{ListenerSecurity, MAPPING_RULES};
 use crate::config::address::ListenerName;
 use crate::config::build::ConfigBuilder;
 use crate::config::names;
@@ -18,6 +18,9 @@ const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
 const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
 const ISSUER_WAIVER: &str = "sasl.oauthbearer.allow.unverified.issuer";
 const AUDIENCE_WAIVER: &str = "sasl.oauthbearer.allow.unverified.audience";
+
+/// Begins the mapping rule that gives generated certificates their principal.
+pub(in crate::config) const NODE_RULE_START: &str = "RULE:^CN=vltava-node$/";
 
 /// One of these is in the URL of a discovery document (OpenID Connect, RFC 8414).
 const DISCOVERY_PATHS: [&str; 2] =
@@ -77,10 +80,11 @@ impl ConfigBuilder {
             (lacks_audience, "that are meant for any service", "aud", AUDIENCE, AUDIENCE_WAIVER),
         ] {
             if is_missing {
+                let value = claim.to_uppercase();
                 let advice = format!(
-                    "set `{}` to the claim `{claim}` of your tokens, or waive that check with `{} = true`",
-                    beside_url(name),
-                    beside_url(waiver)
+                    "set `{}` with the claim `{claim}` of your tokens, or waive that check with `{}`",
+                    self.assignment(&beside_url(name), &value, &value),
+                    self.assignment(&beside_url(waiver), "true", true)
                 );
                 self.report_security_gap(
                     url,
@@ -120,6 +124,33 @@ impl ConfigBuilder {
                 self.reject(name, format!("\"{keys}\" is not a valid JWKS address"), advice);
                 None
             }
+        }
+    }
+
+    /// A token whose subject looks like a distinguished name is refused. Mapping rules can shorten such a name to any text, so
+    /// only a prefix then keeps tokens from naming the owners of certificates.
+    pub(super) fn check_mapped_names(&mut self, listeners: &BTreeMap<ListenerName, ListenerSecurity>) {
+        let maps_names = |(name, listener): &(&ListenerName, &ListenerSecurity)| {
+            let rules = self.text(self.name_for(name, MAPPING_RULES)).unwrap_or_default();
+            // The nodes' own name is refused in tokens anyway.
+            let maps_only_nodes =
+                rules.strip_prefix(NODE_RULE_START).is_some_and(|rest| !rest.contains("RULE:"));
+            listener.tls.as_ref().is_some_and(|tls| tls.client_auth != ClientAuth::None)
+                && rules.contains("RULE:")
+                && !maps_only_nodes
+        };
+        let Some((mapping, _)) = listeners.iter().find(maps_names) else { return };
+        let lacks_prefix = |(name, listener): (&ListenerName, &ListenerSecurity)| {
+            listener.tokens.is_some() && !self.values.contains_key(self.name_for(name, PREFIX))
+        };
+        if listeners.iter().any(lacks_prefix) {
+            let advice = format!(
+                "keep them apart with `{}`, or let equal names be one user with `{}`",
+                self.assignment(PREFIX, "sso:", "sso:"),
+                self.assignment(PREFIX, "", "")
+            );
+            let problem = "a token could have the name to which these rules map a certificate";
+            self.report_security_gap(self.name_for(mapping, MAPPING_RULES), problem, advice);
         }
     }
 

@@ -7,7 +7,8 @@ use crate::config::error::ConfigError;
 use crate::config::{ListenerName, Setting, names};
 
 /// Kafka treats any other empty value as unset, or refuses it.
-const MAY_BE_EMPTY: [&str; 2] = ["ssl.endpoint.identification.algorithm", "log.cleanup.policy"];
+const MAY_BE_EMPTY: [&str; 3] =
+    ["ssl.endpoint.identification.algorithm", "log.cleanup.policy", "sasl.oauthbearer.principal.prefix"];
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum Source {
@@ -54,7 +55,7 @@ pub(super) enum Dialect {
 
 impl Dialect {
     pub fn spelling(self, name: &str) -> String {
-        let variable = name.replace('_', "__").replace('.', "_").to_ascii_uppercase();
+        let variable = name.replace('_', "__").replace('-', "___").replace('.', "_").to_ascii_uppercase();
         match self {
             Self::File => name.to_owned(),
             Self::Apache => format!("KAFKA_{variable}"),

@@ -13,6 +13,7 @@ use super::topology::{PROTOCOLS, Topology};
 use super::users::{MECHANISMS, USERS};
 use super::{CREDENTIALS_DIR, GeneratedCredentials, KafkaSetup};
 use crate::config::names::for_listener;
+use crate::config::security::NODE_RULE_START;
 use crate::config::{ListenerName, SecurityProtocol, table};
 
 const AUTHORIZER: &str = "authorizer.class.name";
@@ -195,7 +196,7 @@ fn generate(draft: &mut Draft, setup: &KafkaSetup<'_>, topology: &Topology) -> G
     // Super users are the same on all listeners, and the setup's authority might sign a certificate for any known name.
     let principal = principal(draft, setup, &dir.join(GeneratedCredentials::PRINCIPAL_FILE));
     for listener in &NODE_LISTENERS {
-        let rule = format!("RULE:^CN={}$/{principal}/", GeneratedCredentials::COMMON_NAME);
+        let rule = format!("{NODE_RULE_START}{principal}/");
         draft.set(&for_listener(listener, MAPPING_RULES), rule);
     }
     require_node_certificates(draft);

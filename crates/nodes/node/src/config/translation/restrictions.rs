@@ -47,6 +47,8 @@ const RESTRICTIONS: &[Restriction] = &[
         NO_CLASSES, "use `vltava users create`, or OAUTHBEARER with `sasl.oauthbearer.jwks.endpoint.url`"),
     restriction("sasl.oauthbearer.jwt.validator.class", is_kafkas_class,
         NO_CLASSES, "use `sasl.oauthbearer.expected.audience` and `sasl.oauthbearer.expected.issuer`"),
+    restriction("sasl.oauthbearer.groups.claim.name", never,
+        "the claim is a config of the whole cluster", "set it with `vltava configs alter --cluster`"),
     restriction("create.topic.policy.class.name", never, NO_CLASSES, "limit who creates topics with ACLs"),
     restriction("alter.config.policy.class.name", never, NO_CLASSES, "limit who changes configs with ACLs"),
     restriction("delegation.token.secret.key", never, "there are no delegation tokens", "give applications their own users"),

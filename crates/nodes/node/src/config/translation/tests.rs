@@ -178,6 +178,28 @@ fn a_combined_node_gets_the_listeners_that_kafka_lacks() {
 }
 
 #[test]
+fn a_supplied_listener_has_the_protocol_of_its_entry_in_the_map() {
+    let config = file(&format!(
+        "{KRAFT}listener.security.protocol.map=INTERNAL:PLAINTEXT,EXTERNAL:PLAINTEXT,CONTROLLER:SSL,GRPC:SASL_SSL\n\
+         ssl.keystore.location=node.pem\nssl.truststore.location=ca.pem"
+    ));
+    assert_eq!(security(&config, "GRPC").protocol, SecurityProtocol::SaslSsl);
+}
+
+#[test]
+fn remedies_are_spelled_as_the_images_read_them() {
+    let variables = "KAFKA_LISTENERS=A-B://:9092\nKAFKA_LISTENER_SECURITY_PROTOCOL_MAP=A-B:PLAINTEXT\n\
+                     KAFKA_INTER_BROKER_LISTENER_NAME=A-B\n\
+                     KAFKA_LISTENER_NAME_A___B_SASL_OAUTHBEARER_PRINCIPAL_PREFIX=x:\n\
+                     KAFKA_LISTENER_NAME_A___B_SASL_OAUTHBEARER_JWKS_ENDPOINT_URL=https://id/keys";
+    let error = translate("", variables, true).err().unwrap();
+    let waivers = ["ISSUER", "AUDIENCE"]
+        .map(|it| format!("KAFKA_LISTENER_NAME_A___B_SASL_OAUTHBEARER_ALLOW_UNVERIFIED_{it}=true"));
+    assert!(waivers.iter().all(|line| error.contains(line)), "{error}");
+    container(&format!("{variables}\n{}", waivers.join("\n")));
+}
+
+#[test]
 fn supplied_listeners_bind_no_wider_and_nodes_on_one_host_get_different_ports() {
     let listeners = |id: u16| {
         let config = file(&format!(
@@ -235,6 +257,7 @@ fn what_affects_security_durability_or_identity_is_never_ignored() {
         ),
         ("authorizer.class.name=com.example.Ranger", "authorizer.class.name"),
         ("config.providers=file\nssl.key.password=${file:a:b}", "config provider"),
+        ("sasl.oauthbearer.groups.claim.name=groups", "configs alter --cluster"),
         ("min.insync.replicas=many", "min.insync.replicas"),
         ("log.retention.hours=soon", "log.retention.hours"),
         ("controller.quorum.voters=", "controller.quorum.voters: is missing"),

@@ -133,7 +133,7 @@ pub(super) fn read(draft: &mut Draft, setup: &KafkaSetup<'_>) -> Result<Topology
     let supplied = |name: ListenerName| Endpoint {
         bound: Address::new(&model.bound.host, ports.of(&name)),
         advertised: Address::new(&host, ports.of(&name)),
-        protocol: SecurityProtocol::Plaintext,
+        protocol: protocols.get(&name).copied().unwrap_or(SecurityProtocol::Plaintext),
         name,
     };
     let has_inferred_quorum = voters.is_empty();
