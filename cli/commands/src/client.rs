@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use vltava_client::{Admin, Client, ClientError, ClientOptions, ProducerOptions};
-use vltava_model::ErrorCode;
+use vltava_metadata::METADATA_VERSION;
+use vltava_model::{ErrorCode, Level};
 use vltava_proto::status;
 use vltava_proto::v1::{ErrorDetail, MetadataResponse};
 
@@ -134,6 +135,11 @@ impl From<ClientError> for CliError {
         };
         Self::from_code(error.code(), format!("{}: {}{hint}", error.code(), error.message()))
     }
+}
+
+pub async fn has_level(admin: &Admin, needed: Level) -> Result<bool, ClientError> {
+    let features = admin.describe_cluster().await?.features;
+    Ok(features.get(METADATA_VERSION).is_some_and(|level| *level >= needed.get()))
 }
 
 /// The error of a single resource in a response.

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use clap::Args;
 use serde::Serialize;
 use vltava_metadata::access::acl_to_proto;
-use vltava_model::ErrorCode;
 use vltava_model::access::acl::ANY;
-use vltava_model::access::{Acl, AclOperation, PatternType, Permission, ResourceType};
+use vltava_model::access::{Acl, AclHost, AclOperation, PatternType, Permission, ResourceType};
+use vltava_model::{ErrorCode, Level};
 
 use super::entries::{self, Entry};
 use super::flags::{self, Resources};
@@ -127,6 +127,12 @@ impl AddArgs {
 
 pub async fn run(args: AddArgs, context: &Context) -> CliResult {
     let (admin, entries) = (client::admin(context)?, args.entries()?);
+    // A controller of an earlier release would accept the subnet, and match nobody with it.
+    if AclHost::is_subnet(&args.host) && !client::has_level(&admin, Level::ACL_SUBNETS).await? {
+        return Err(CliError::failed(
+            "an ACL for a subnet needs a finalized upgrade: run `vltava upgrade finalize`",
+        ));
+    }
     groups::check(&admin, &[args.allow, args.deny].concat()).await?;
     match open_resources::warnings(&admin, &entries).await {
         Ok(warnings) => warnings.iter().for_each(|warning| eprintln!("vltava: warning: {warning}")),

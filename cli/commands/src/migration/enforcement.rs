@@ -1,12 +1,11 @@
 //! Reads the settings that decide which ACLs each cluster enforces.
 
-use vltava_client::{Admin, ClientError};
+use vltava_client::Admin;
 use vltava_kafka::ApiKey;
 use vltava_kafka::messages::api_versions_request::ApiVersionsRequest;
 use vltava_kafka::messages::api_versions_response::ApiVersionsResponse;
 use vltava_kafka::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use vltava_kafka_client::{Cluster, Error};
-use vltava_metadata::METADATA_VERSION;
 use vltava_model::Level;
 use vltava_model::configs::table::GROUPS_CLAIM;
 use vltava_proto::v1::{ConfigResource, ConfigTarget};
@@ -66,15 +65,6 @@ pub async fn source_claim(cluster: &Cluster) -> Result<Option<String>, Error> {
     Error::check(result.error_code, "its groups claim, which needs DescribeConfigs on the cluster")?;
     let claim = result.configs.into_iter().find(|config| config.name == GROUPS_CLAIM.name());
     Ok(Some(claim.and_then(|config| config.value).unwrap_or_default().trim().to_owned()))
-}
-
-pub async fn is_local_level(admin: &Admin, needed: Level) -> Result<bool, ClientError> {
-    Ok(admin
-        .describe_cluster()
-        .await?
-        .features
-        .get(METADATA_VERSION)
-        .is_some_and(|level| *level >= needed.get()))
 }
 
 /// Empty if it is not set.

@@ -130,7 +130,7 @@ async fn plan_acls(plan: &mut AccessPlan, source: &Cluster, admin: &Admin, prune
     let is_open = listing.supported != local && allows_without_acls(admin).await?;
     listing.enforcement.groups_claim = enforcement::source_claim(source).await?;
     let enforcement = Enforcement {
-        has_subnets: enforcement::is_local_level(admin, Level::ACL_SUBNETS).await?,
+        has_subnets: client::has_level(admin, Level::ACL_SUBNETS).await?,
         groups_claim: Some(enforcement::local_claim(admin).await?),
     };
     plan.add_acls(listing, (&local, enforcement), prunes, is_open);
@@ -176,7 +176,7 @@ async fn plan_users(
             hashes => hashes?,
         };
         // A cluster that cannot store old passwords gets only the new ones.
-        let can_rotate = enforcement::is_local_level(admin, Level::PASSWORD_ROTATION).await?;
+        let can_rotate = client::has_level(admin, Level::PASSWORD_ROTATION).await?;
         let now_ms = if can_rotate { times::now_ms() } else { i64::MAX };
         let [original, own] = [credentials, hashes].map(|records| Passwords::new(records, now_ms));
         plan.users = UserPlan::of_passwords(&original, &local, &own, &args.replace_password)

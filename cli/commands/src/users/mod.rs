@@ -15,7 +15,7 @@ use vltava_proto::v1::{AlterUsersRequest, User, UserCredential};
 
 use crate::client::{self, FirstError};
 use crate::context::Context;
-use crate::exit::CliResult;
+use crate::exit::{CliError, CliResult};
 use crate::times::now_ms;
 
 /// Create, list and delete users that log in with a password
@@ -81,7 +81,14 @@ fn old_valid_until_ms(user: &User) -> Option<i64> {
 
 async fn alter(admin: &Admin, request: AlterUsersRequest) -> CliResult {
     let mut errors = FirstError::default();
-    for result in admin.alter_users(request).await? {
+    let mut results = admin.alter_users(request).await?;
+    if results.is_empty() {
+        // A node of an earlier release skips the changes that it does not know.
+        return Err(CliError::failed(rotate::NEEDS_UPGRADE));
+    }
+    // Each mechanism has its own result.
+    results.dedup();
+    for result in results {
         result.error.iter().for_each(|error| errors.add(client::resource_error(error)));
     }
     errors.into_result()

@@ -18,6 +18,8 @@ use crate::text::{one_line, shell_word};
 use crate::times::{now_ms, time_text};
 use crate::{client, global_flags, output};
 
+pub(super) const NEEDS_UPGRADE: &str = "a rotation needs a finalized upgrade: run `vltava upgrade finalize`";
+
 /// Give a user a new password, and keep the old one valid for some time
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("step").required(true)), after_help = "\
@@ -75,9 +77,7 @@ impl RotateArgs {
 fn new_keys(user: &User, password: &str, valid_until_ms: i64) -> CliResult<Vec<ScramRecord>> {
     let records = user.credentials.iter().map(|stored| {
         if stored.salt.is_empty() {
-            return Err(CliError::failed(
-                "a rotation needs a finalized upgrade: run `vltava upgrade finalize`",
-            ));
+            return Err(CliError::failed(NEEDS_UPGRADE));
         }
         let mechanism = mechanism_from_proto(stored.mechanism).map_err(CliError::failed)?;
         let credential = scram::credential(mechanism, password, stored.salt.clone(), stored.iterations);

@@ -12,6 +12,7 @@ use vltava_model::schema_registry::TOPIC;
 use vltava_model::{ErrorCode, Level};
 
 use super::reader::{Clusters, Logs, ReadError, Side};
+use crate::client;
 use crate::migration::{access, enforcement};
 use crate::times;
 
@@ -29,7 +30,7 @@ async fn compare_acls(clusters: &Clusters) -> Result<Findings, ReadError> {
     let Some(mut acls) = source.retry(async || access::acls(&source.cluster).await).await? else {
         return Ok(Findings::default());
     };
-    let has_subnets = enforcement::is_local_level(admin, Level::ACL_SUBNETS).await?;
+    let has_subnets = client::has_level(admin, Level::ACL_SUBNETS).await?;
     let mut local = Enforcement { has_subnets, groups_claim: None };
     let mut findings = Findings::default();
     match claims(clusters, &acls).await {
