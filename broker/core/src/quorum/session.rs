@@ -74,6 +74,8 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
             locator.learn(&state.controller_contact.voters());
             match ended {
                 Ok(()) => return,
+                // The broker is stopping, and has dropped the feed's reader first.
+                Err(_) if feed.is_closed() => return,
                 Err(status) => {
                     let reason = (located.node, status.message().to_owned());
                     // Log the end of a session, but not the same refusal repeatedly.
