@@ -454,3 +454,14 @@ tests:
         exp_samples:
           - {labels: 'ALERTS{alertname="VltavaGroupLagOmitted", alertstate="firing", instance="a", severity="warning"}', value: 1}
           - {labels: 'ALERTS{alertname="VltavaLimitNearlyReached", alertstate="firing", instance="a", limit="transactional-ids", severity="warning"}', value: 1}
+
+  - name: series that Prometheus may not see alert
+    interval: 1m
+    input_series:
+      - {series: 'vltava_hidden_series{instance="a"}', values: "0x10 4x30"}
+    promql_expr_test:
+      - {eval_time: 10m, expr: ALERTS}
+      - eval_time: 30m
+        expr: ALERTS
+        exp_samples:
+          - {labels: 'ALERTS{alertname="VltavaSeriesHidden", alertstate="firing", severity="warning"}', value: 1}

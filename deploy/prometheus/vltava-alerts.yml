@@ -486,6 +486,15 @@ groups:
           description: >-
             They are not in this cluster. Stop the source's producers. `vltava mirror status` shows the offsets.
 
+      - alert: VltavaSeriesHidden
+        expr: max by (cluster) (vltava_hidden_series) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus may not describe all topics and groups"
+          description: >-
+            Their series are left out, so their alerts cannot fire. Allow its user `describe` on all topics and groups.
+
       # For daily backups. Your backup job exports this metric: see "Alert on backups" in docs/operating/alerts.md.
       - alert: VltavaBackupOverdue
         expr: time() - max by (cluster) (last_over_time(vltava_backup_last_success_timestamp_seconds[7d])) > 26 * 3600
