@@ -230,7 +230,7 @@ impl Health {
         Self {
             healthy: problems.is_empty(),
             state: State::of(&problems),
-            clients: clients(partitions.as_ref(), read_only, &problems),
+            clients: clients(partitions.as_ref(), read_only, &problems, snapshot.hidden_topics().is_some()),
             nodes_that_may_fail: tolerance.as_ref().map(|tolerance| tolerance.nodes),
             redundancy: redundancy(tolerance.as_ref()),
             racks: RackHealth::of(snapshot, quorum.as_ref(), partitions.as_ref()),
@@ -288,7 +288,12 @@ fn value_or_problem<'a, T>(
     answer.as_ref().map_err(|error| problems.push(Problem::unknown(what, error))).ok()
 }
 
-fn clients(partitions: Option<&partitions::Partitions<'_>>, read_only: u32, problems: &[Problem]) -> String {
+fn clients(
+    partitions: Option<&partitions::Partitions<'_>>,
+    read_only: u32,
+    problems: &[Problem],
+    is_partial: bool,
+) -> String {
     let Some(partitions) = partitions else {
         return "it is not known whether clients can work".to_owned();
     };
@@ -321,6 +326,7 @@ fn clients(partitions: Option<&partitions::Partitions<'_>>, read_only: u32, prob
         (true, _) if problems.iter().any(|problem| problem.kind == links::UNREACHABLE) => {
             "clients can read and write, but transactions, queues and scheduled delivery may stall".to_owned()
         }
+        (true, _) if is_partial => "clients can work with the topics that this user may describe".to_owned(),
         (true, _) if read_only > 0 => {
             format!("clients can work, but mirrored topics are read-only: {read_only} of {all} partitions")
         }

@@ -18,6 +18,8 @@ use crate::moves::Moves;
 use crate::permissions::{Decision, Resource};
 use crate::topology::broker_racks;
 
+use crate::Problem;
+
 /// The replication factors of the internal topics, and their default. The topics are created with fewer
 /// replicas on fewer brokers.
 const GROUPS_REPLICAS: &str = "offsets.topic.replication.factor";
@@ -112,6 +114,13 @@ impl ClusterSnapshot {
     pub fn unreachable(&self) -> Option<&ClientError> {
         let is_any_known = self.cluster.is_ok() || self.topics.is_ok() || self.disks.is_ok();
         self.quorum.as_ref().err().filter(|_| !is_any_known)
+    }
+
+    /// The topics that are missing here, because the caller may not describe them.
+    pub(super) fn hidden_topics(&self) -> Option<Problem> {
+        let count = self.conditions.iter().map(|it| it.hidden_topics).max().filter(|count| *count > 0)?;
+        let what = format!("the topics that this user may not describe were not checked ({count})");
+        Some(Problem::new("hidden-topics", what, "ask as a user that may describe all topics"))
     }
 
     /// Registered brokers that do not serve now.

@@ -118,9 +118,10 @@ impl StopCheck {
             )),
             Err(error) => obstacles.push(unknown("partitions", error)),
         }
-        let (obstacles, pauses): (Vec<_>, Vec<_>) = obstacles
+        let (mut obstacles, pauses): (Vec<_>, Vec<_>) = obstacles
             .into_iter()
             .partition(|it| it.passes || it.problem.kind == TOO_MANY_NODES || pauses == PausePolicy::Refuse);
+        obstacles.extend(snapshot.hidden_topics().map(permanent));
         let node = nodes.first().copied().filter(|_| nodes.len() == 1);
         Self { node, nodes: nodes.clone(), may_stop: obstacles.is_empty(), obstacles, pauses }
     }

@@ -38,6 +38,7 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     warnings.extend(
         brokers.filter_map(|it| expiring_certificate(it.broker_id, &it.certificates, snapshot.now_ms)),
     );
+    warnings.extend(snapshot.hidden_topics());
     warnings.extend(crate::clocks::warnings(snapshot));
     warnings.extend(crate::machines::warnings(snapshot));
     warnings.extend(crate::sign_on::warnings(&snapshot.conditions));

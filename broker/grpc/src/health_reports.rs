@@ -107,8 +107,12 @@ async fn describe(
         true => vec![describe_local(services)],
         false => describe_all(services).await,
     };
+    let may_describe = |resource: Resource<'_>| may(caller, Operation::Describe, &resource);
+    let image = services.state.image();
+    let hidden_topics =
+        image.topics().filter(|it| !it.is_internal && !may_describe(Resource::Topic(&it.name))).count();
     for broker in &mut brokers {
-        let may_describe = |resource: Resource<'_>| may(caller, Operation::Describe, &resource);
+        broker.hidden_topics = u32::try_from(hidden_topics).unwrap_or(u32::MAX);
         broker.abandoned_groups.retain(|it| may_describe(Resource::Group(&it.group_id)));
         broker.delivery_problems.retain(|it| may_describe(Resource::Topic(&it.topic)));
         broker.mirror_problems.retain(|it| may_see_mirror_problem(caller, it));

@@ -429,3 +429,12 @@ fn a_name_in_a_remedy_stays_one_word_of_one_command() {
     let commands: Vec<&str> = health.warnings[0].remedy.split('`').skip(1).step_by(2).collect();
     assert_eq!(commands, [r"vltava groups delete -- $'-a\140; b'"]);
 }
+
+#[test]
+fn topics_that_the_user_may_not_describe_are_not_taken_for_healthy() {
+    let snapshot = snapshot_with(|it| it.conditions[0].hidden_topics = 2);
+    let health = Health::of(&snapshot);
+    assert_eq!(kinds(&health.warnings), "hidden-topics");
+    assert!(health.clients.contains("that this user may describe"), "{}", health.clients);
+    assert!(!StopCheck::of(&snapshot, &[3].into(), PausePolicy::Accept).unwrap().may_stop);
+}
