@@ -307,7 +307,7 @@ fn copy_access(source: &Cluster, target: &Cluster, file: &str) {
     );
     let merged = access(target);
     assert!(["User:eve", "surplus", "1000", "600"].iter().all(|part| merged.contains(part)), "{merged}");
-    expect(target, &format!("{sync} --prune --with-passwords"), 0, &["Copied these users: mirror"]);
+    expect(target, &format!("{sync} --prune --with-passwords --yes"), 0, &["Copied these users: mirror"]);
     assert_eq!(access(target), access(source));
     target.cli_as(Some(&target.login("mirror", PASSWORD)), &["topics", "describe", "orders"], b"").ok();
     expect(target, &format!("{sync} --prune --with-passwords"), 0, &["nothing to change"]);
@@ -327,7 +327,7 @@ fn a_standby_is_as_closed_as_its_primary() {
     let login = fs::read_to_string(east.login("mirror", PASSWORD)).unwrap();
     fs::write(&path, format!("{login}\nbootstrap.servers=127.0.0.1:{}\n", east.node(1).kafka[0])).unwrap();
     let sync = format!("mirror sync-access {} --with-passwords", path.display());
-    let prune = format!("{sync} --prune");
+    let prune = format!("{sync} --prune-users");
     let strict = format!("mirror verify {} --strict", path.display());
     let set_password = |command: &str, password: &str| {
         east.cli_with(&Vec::from_iter(command.split(' ')), password.as_bytes()).ok()
@@ -363,17 +363,26 @@ fn a_standby_is_as_closed_as_its_primary() {
 
     set_password("users rotate shop --keep-old 1h", "third-password");
     run(east, "users rotate shop --finish").ok();
-    expect(west, &sync, 1, &["another password hash", "remove it with --prune"]);
+    expect(west, &sync, 1, &["another password hash", "remove them with --prune-users"]);
     expect(west, &prune, 0, &["Copied these users: shop"]);
     run(east, "users delete former").ok();
     expect(west, &strict, 1, &["user former exists only here"]);
-    expect(west, &sync, 1, &["former", "remove it with --prune"]);
+    expect(west, &format!("{sync} --prune --yes"), 1, &["former", "remove them with --prune-users"]);
     expect(west, &prune, 0, &["Removed these users: former"]);
     assert!(!logs_in("second-password") && logs_in("third-password"));
     expect(west, &strict, 0, &[]);
+    set_password("users create former", "first-password");
+    expect(west, &sync, 0, &["Copied these users: former"]);
+    set_password("users create former --replace --mechanism SCRAM-SHA-512", "second-password");
+    expect(west, &prune, 0, &["Copied these users: former"]);
     run(east, "acls add --deny mirror --operation alter --cluster").ok();
     expect(west, &format!("mirror sync-access {}", path.display()), 0, &["Passwords are not compared"]);
     expect(west, &strict, 1, &["could not compare passwords"]);
+
+    run(west, "acls add --allow former --operation describe,describe-configs,read --topic * --cluster").ok();
+    let login = west.login("former", "second-password");
+    let verified = west.cli_as(Some(&login), &Vec::from_iter(strict.split(' ')), b"");
+    assert!(verified.out.contains("needs Describe on all groups"), "{}{}", verified.out, verified.err);
 
     run(west, "mirror failover east --yes").ok();
     run(west, "acls add --allow shop --operation read --topic orders").ok();

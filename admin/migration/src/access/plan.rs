@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_metadata::access::{acl_to_proto, quota_to_proto};
+use vltava_mirror::resync::surplus_origin;
 use vltava_model::access::Permission::{Allow, Deny};
 use vltava_model::access::{Acl, Permission, QuotaEntity, QuotaKey, ResourceType};
 use vltava_proto::v1::{self, MirrorDescription, MirrorState, QuotaRecord, ScramRecord, ScramRemovedRecord};
@@ -105,25 +106,30 @@ impl AccessPlan {
         self.unsupported.extend(source.unsupported);
     }
 
-    /// An omission can lock clients out. So can a removal, except on a standby, whose clients still use the source.
-    pub fn needs_confirmation(&self, is_standby: bool) -> bool {
+    /// An omission can lock clients out. So can a removal, except on a standby, whose only client is the caller.
+    pub fn needs_confirmation(&self, is_standby: bool, caller: Option<&str>) -> bool {
+        let is_callers =
+            |acl: &Acl| caller.is_some_and(|name| acl.principal.strip_prefix("User:") == Some(name));
         let removes = !self.removed_acls.is_empty()
             || !self.removed_quotas.is_empty()
             || !self.users.removed.is_empty()
             || !self.users.overwritten.is_empty()
             || self.is_claim_overwritten;
-        (removes && !is_standby) || !self.unsupported.is_empty()
+        (removes && !is_standby) || self.removed_acls.iter().any(is_callers) || !self.unsupported.is_empty()
     }
 
     /// Why this cluster does not have the source's access after the steps.
     pub fn failure(&self) -> Option<String> {
         let revoked = self.surplus_acls.iter().filter(|acl| acl.permission == Allow).count()
-            + self.users.revoked_count()
             + usize::from(self.claim_difference.is_some());
+        let revoked_users = self.users.revoked_count();
         let left_out = self.unsupported.len();
         let causes = [
             (revoked > 0).then(|| {
                 format!("this cluster still grants access that the source does not ({revoked}): remove it with --prune")
+            }),
+            (revoked_users > 0).then(|| {
+                format!("this cluster still accepts passwords that the source does not ({revoked_users}): remove them with --prune-users")
             }),
             (left_out > 0).then(|| format!("{left_out} of the changes cannot be made")),
             self.has_unread_passwords.then(|| {
@@ -165,12 +171,15 @@ impl AccessPlan {
     }
 }
 
-/// Whether these mirrors of one source have topics, of which none is known or may be promoted.
-pub fn is_standby(mirrors: &[MirrorDescription]) -> bool {
-    let mut topics = mirrors.iter().flat_map(|mirror| &mirror.topics).peekable();
+/// Whether this cluster has nothing of its own: it has topics, and each is an unpromoted copy in these mirrors of one source.
+pub fn is_standby<'a>(mirrors: &[MirrorDescription], topics: impl IntoIterator<Item = &'a str>) -> bool {
+    let records = mirrors.iter().flat_map(|mirror| &mirror.topics);
+    let copies =
+        records.filter(|topic| topic.record.as_ref().is_some_and(|it| it.state() != MirrorState::Promoted));
+    let copies: BTreeSet<&str> = copies.map(|topic| topic.name.as_str()).collect();
     mirrors.iter().all(|mirror| mirror.hidden_topics == 0)
-        && topics.peek().is_some()
-        && topics.all(|topic| topic.record.as_ref().is_some_and(|it| it.state() != MirrorState::Promoted))
+        && !copies.is_empty()
+        && topics.into_iter().all(|name| copies.contains(name) || surplus_origin(name).is_some())
 }
 
 fn requests<T: Clone>(items: &[T], step: fn(Vec<T>) -> Step) -> Vec<Step> {
@@ -222,7 +231,8 @@ mod tests {
             assert_eq!(plan.set_quotas, quotas(&[("b", 2.0)]));
             assert_eq!([plan.removed_acls.len(), plan.removed_quotas.len()], [usize::from(prunes); 2]);
             assert_eq!([plan.surplus_acls.len(), plan.surplus_quotas.len()], [usize::from(!prunes); 2]);
-            assert_eq!([plan.needs_confirmation(false), plan.needs_confirmation(true)], [prunes, false]);
+            let asks = |is_standby, caller| plan.needs_confirmation(is_standby, Some(caller));
+            assert_eq!([asks(false, "me"), asks(true, "me"), asks(true, "eve")], [prunes, false, prunes]);
             assert_eq!(plan.failure().is_some_and(|cause| cause.contains("--prune")), !prunes);
         }
     }
@@ -258,23 +268,26 @@ mod tests {
         assert_eq!(outcome(plan(&[], "", false)), (true, 3, false));
         assert_eq!(outcome(plan(&[], "roles", false)), (false, 0, true));
         assert_eq!(outcome(plan(&[], "roles", true)), (true, 3, false));
-        assert!(plan(&[], "roles", true).needs_confirmation(false));
+        assert!(plan(&[], "roles", true).needs_confirmation(false, None));
         let dormant = [acl(Allow, "Group:former", "pay")];
         assert_eq!(outcome(plan(&dormant, "", false)), (false, 0, true), "the claim would activate it");
     }
 
     #[test]
-    fn a_cluster_is_a_standby_until_a_topic_is_promoted() {
+    fn a_cluster_is_a_standby_until_it_has_a_topic_of_its_own() {
         let mirror = |states: &[MirrorState], hidden_topics| {
-            let topics = states.iter().map(|&state| v1::MirrorTopicStatus {
+            let topics = states.iter().zip(["a", "b"]).map(|(&state, name)| v1::MirrorTopicStatus {
+                name: name.to_owned(),
                 record: Some(v1::MirroredTopicRecord { state: state.into(), ..Default::default() }),
                 ..Default::default()
             });
             [MirrorDescription { topics: topics.collect(), hidden_topics, ..Default::default() }]
         };
-        assert!(is_standby(&mirror(&[MirrorState::Following, MirrorState::Paused], 0)));
-        assert!(!is_standby(&mirror(&[MirrorState::Following, MirrorState::Promoted], 0)));
-        assert!(!is_standby(&mirror(&[MirrorState::Following], 1)) && !is_standby(&[]));
+        let copies = mirror(&[MirrorState::Following, MirrorState::Paused], 0);
+        assert!(is_standby(&copies, ["a", "b", "a-surplus-0123abcd"]));
+        assert!(!is_standby(&copies, ["a", "b", "own"]));
+        assert!(!is_standby(&mirror(&[MirrorState::Following, MirrorState::Promoted], 0), ["a", "b"]));
+        assert!(!is_standby(&mirror(&[MirrorState::Following], 1), ["a"]) && !is_standby(&[], []));
     }
 
     #[test]

@@ -46,7 +46,10 @@ impl UserPlan {
         let mut plan = Self { is_source_complete, ..Self::default() };
         let mut missing = source.clone();
         for user in local.users.iter().filter(|user| !missing.remove(&user.name)) {
-            if is_source_complete && local.prunes(&user.name) {
+            if local.caller.as_ref() == Some(&user.name) {
+                continue;
+            }
+            if is_source_complete && local.prunes {
                 plan.removed.push(user.name.clone());
                 plan.removed_credentials.extend(removals(user));
             } else {
@@ -149,6 +152,13 @@ mod tests {
             Vec::from_iter(pruned.removed_credentials.iter().map(|it| (it.name.as_str(), it.mechanism)));
         assert_eq!(removed, [("revoked", 0), ("changed", 2)]);
         assert_eq!(pruned.different_passwords, ["me"]);
+    }
+
+    #[test]
+    fn the_caller_may_exist_only_here() {
+        let local = local_users(&Passwords::new(vec![password("me", "key")], 0), true);
+        let plan = UserPlan::of_names(&BTreeSet::new(), true, &local);
+        assert_eq!((plan.removed_credentials.len(), plan.revoked_count()), (0, 0));
     }
 
     #[test]

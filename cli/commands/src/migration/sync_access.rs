@@ -13,9 +13,10 @@ use vltava_migration::access::{
     AccessPlan, Enforcement, LocalUsers, Passwords, Quotas, Step, UserPlan, is_standby,
 };
 use vltava_migration::is_denial;
-use vltava_model::Level;
 use vltava_model::access::{AclOperation, ResourceType};
 use vltava_model::configs::table::GROUPS_CLAIM;
+use vltava_model::{ErrorCode, Level};
+use vltava_proto::status;
 use vltava_proto::v1::{
     self, AclFilter, AlterConfigsRequest, AlterUsersRequest, ConfigResource, ConfigTarget, ErrorDetail,
 };
@@ -33,7 +34,7 @@ use crate::{acls, client, confirmation, output, quotas, times};
 Examples:
   vltava mirror sync-access kafka.properties --dry-run
   vltava mirror sync-access kafka.properties
-  vltava mirror sync-access primary.properties --with-passwords --prune
+  vltava mirror sync-access primary.properties --with-passwords --prune --prune-users
 
 This copies once, with your permissions in both clusters. Run it again after changes at the source.
 It exits with 1 if a change is left out, or if access remains that the source has revoked.")]
@@ -43,9 +44,12 @@ pub struct SyncAccessArgs {
     /// Show the changes without making them
     #[arg(long)]
     dry_run: bool,
-    /// Also remove the ACLs, quotas and users that the source does not have, and overwrite other passwords. Except on a standby without promoted topics, it asks first
+    /// Also remove the ACLs and quotas that the source does not have. It asks first, unless all topics here are unpromoted copies
     #[arg(long)]
     prune: bool,
+    /// The same for users, except your own, and for passwords that differ; the source must be Vltava
+    #[arg(long)]
+    prune_users: bool,
     /// Also create missing users with their password hashes, and compare the others; the source must be Vltava
     #[arg(long)]
     with_passwords: bool,
@@ -93,6 +97,8 @@ pub async fn run(args: SyncAccessArgs, context: &Context) -> CliResult {
     let connected = SourceCluster::connect(&args.file, context).await?;
     let source = &connected.cluster;
     let admin = client::admin(context)?;
+    let access = Decision::ask(&admin, AclOperation::Describe, Resource::Cluster).await?;
+    let caller = access.logged_in_user();
     let mut plan = AccessPlan::default();
     if !args.skip.contains(&Part::Acls) {
         plan_acls(&mut plan, source, &admin, args.prune).await.map_err(unreadable("acls"))?;
@@ -101,10 +107,13 @@ pub async fn run(args: SyncAccessArgs, context: &Context) -> CliResult {
         plan_quotas(&mut plan, source, &admin, args.prune).await.map_err(unreadable("quotas"))?;
     }
     if !args.skip.contains(&Part::Users) {
-        plan_users(&mut plan, source, &admin, &args).await.map_err(unreadable("users"))?;
+        plan_users(&mut plan, source, &admin, &args, caller).await.map_err(unreadable("users"))?;
     }
     if !args.dry_run {
-        if !args.yes && plan.needs_confirmation(args.prune && is_standby(&connected.mirrors(&admin).await?)) {
+        if !args.yes
+            && plan.needs_confirmation(false, caller)
+            && plan.needs_confirmation(is_only_standby(&connected, &admin).await?, caller)
+        {
             confirm(&plan).await?;
         }
         for step in plan.steps() {
@@ -115,6 +124,15 @@ pub async fn run(args: SyncAccessArgs, context: &Context) -> CliResult {
     }
     output::print(context.format, &report(&plan, args.dry_run), render)?;
     plan.failure().map_or(Ok(()), |cause| Err(CliError::failed(cause)))
+}
+
+/// The target of a migration from Kafka is being prepared for its own clients, so it is no standby.
+async fn is_only_standby(source: &SourceCluster, admin: &Admin) -> CliResult<bool> {
+    let topics = admin.list_topics().await?;
+    let names = topics.iter().filter(|topic| !topic.internal).map(|topic| topic.name.as_str());
+    Ok(enforcement::source_features(&source.cluster).await?.is_vltava
+        && admin.describe_conditions().await?.iter().all(|broker| broker.hidden_topics == 0)
+        && is_standby(&source.mirrors(admin).await?, names))
 }
 
 fn unreadable(part: &'static str) -> impl FnOnce(CliError) -> CliError {
@@ -157,12 +175,12 @@ async fn plan_users(
     source: &Cluster,
     admin: &Admin,
     args: &SyncAccessArgs,
+    caller: Option<&str>,
 ) -> CliResult {
-    let access = Decision::ask(admin, AclOperation::Describe, Resource::Cluster).await?;
     let local = LocalUsers {
         users: admin.describe_users(Vec::new()).await?,
-        prunes: args.prune,
-        caller: access.logged_in_user().map(str::to_owned),
+        prunes: args.prune_users,
+        caller: caller.map(str::to_owned),
     };
     if args.with_passwords {
         let credentials = access::credentials(source).await?.ok_or_else(|| {
@@ -199,8 +217,8 @@ async fn plan_users(
 async fn confirm(plan: &AccessPlan) -> CliResult {
     if !confirmation::is_possible() {
         return Err(CliError::usage(
-            "this would leave entries out, or remove some from a cluster that has a promoted topic or is no \
-             standby of this source: review it with --dry-run, then add --yes",
+            "this would leave entries out, remove your own, or remove some from a cluster that has a promoted topic or \
+             one of its own: review it with --dry-run, then add --yes",
         ));
     }
     let is_confirmed = confirmation::ask(format!("{}Continue? [y/N] ", render(&report(plan, true)))).await?;
@@ -232,7 +250,9 @@ async fn apply(admin: &Admin, step: Step) -> CliResult {
         }
         Step::DeleteUsers(delete) => {
             let results = admin.alter_users(AlterUsersRequest { delete, ..Default::default() }).await?;
-            first_error(results.into_iter().map(|result| result.error))
+            // A new password for one mechanism has already removed the old one for the other.
+            let is_failure = |error: &ErrorDetail| status::code_of(error) != ErrorCode::ResourceNotFound;
+            first_error(results.into_iter().map(|result| result.error.filter(is_failure)))
         }
         Step::SetUsers(set) => {
             let results = admin.alter_users(AlterUsersRequest { set, ..Default::default() }).await?;
@@ -335,7 +355,7 @@ fn render(report: &Report<'_>) -> String {
     if !report.surplus_users.is_empty() {
         let names = one_line(&report.surplus_users.join(", "));
         let remedy = match report.is_user_list_complete {
-            true => "Remove them with --prune, which spares your own user",
+            true => "Remove them with --prune-users",
             false => "Remove revoked ones with `vltava users delete`",
         };
         sections.push(format!("The source does not list these users. {remedy}: {names}\n"));
@@ -343,7 +363,7 @@ fn render(report: &Report<'_>) -> String {
     if !report.different_passwords.is_empty() {
         let names = one_line(&report.different_passwords.join(", "));
         sections.push(format!(
-            "These users keep another password hash than at the source. Copy it with --prune, or for your own user with \
+            "These users keep another password hash than at the source. Copy it with --prune-users, or for your own user with \
              --replace-password: {names}\n"
         ));
     }

@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use vltava_health::permissions::{Decision, Resource};
 use vltava_kafka_client::{Error, Group, GroupKind};
 use vltava_migration::verify::Report;
 use vltava_migration::verify::groups::{self, GroupReadings, Offsets};
 use vltava_mirror::Selection;
 use vltava_model::ErrorCode;
+use vltava_model::access::AclOperation;
+use vltava_model::access::acl::ANY;
 use vltava_proto::v1::{MirrorGroupState, MirrorRecord};
 
 use super::reader::Clusters;
@@ -67,6 +70,13 @@ async fn warn_about_local_groups(
     topics: &BTreeSet<&str>,
     report: &mut Report,
 ) -> CliResult {
+    // The list silently omits the groups that the caller may not describe.
+    let all_groups = Decision::ask(&clusters.admin, AclOperation::Describe, Resource::Group(ANY)).await?;
+    if !all_groups.is_allowed
+        && !Decision::ask(&clusters.admin, AclOperation::Alter, Resource::Cluster).await?.is_allowed
+    {
+        return Err(CliError::failed("that needs Describe on all groups"));
+    }
     let listed = clusters.admin.list_groups().await?;
     for group in listed.groups.iter().filter(|group| group.r#type != "share" && is_local(&group.group_id)) {
         let id = &group.group_id;
