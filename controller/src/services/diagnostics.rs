@@ -39,11 +39,7 @@ impl Diagnostics for DiagnosticsService {
                 let mut text = (self.read)(part);
                 if part == DiagnosticsPart::Metrics {
                     let sender = caller_of(&request);
-                    text = visible_series(
-                        &text,
-                        |topic| may_see(&sender, Resource::Topic(topic)),
-                        |group| may_see(&sender, Resource::Group(group)),
-                    );
+                    text = visible_series(&text, |kind, name| may_see(&sender, Resource::named(kind, name)));
                 }
                 Ok(Response::new(ReadDiagnosticsResponse { node_id, text }))
             }

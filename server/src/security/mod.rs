@@ -235,11 +235,7 @@ async fn authorise_metrics(
 
 fn series_filter(caller: Caller) -> PageFilter {
     Box::new(move |page| {
-        visible_series(
-            &page,
-            |topic| may(&caller, Operation::Describe, &Resource::Topic(topic)),
-            |group| may(&caller, Operation::Describe, &Resource::Group(group)),
-        )
+        visible_series(&page, |kind, name| may(&caller, Operation::Describe, &Resource::named(kind, name)))
     })
 }
 

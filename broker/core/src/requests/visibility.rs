@@ -51,9 +51,5 @@ pub fn hide_schedule_causes(
 }
 
 pub fn visible_metrics(caller: &Caller, page: &str) -> String {
-    visible_series(
-        page,
-        |topic| may(caller, Operation::Describe, &Resource::Topic(topic)),
-        |group| may(caller, Operation::Describe, &Resource::Group(group)),
-    )
+    visible_series(page, |kind, name| may(caller, Operation::Describe, &Resource::named(kind, name)))
 }

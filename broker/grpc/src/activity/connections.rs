@@ -12,6 +12,7 @@ use vltava_broker_core::requests::{Caller, Operation, Resource, authorise, may};
 use vltava_broker_core::state::BrokerState;
 use vltava_metadata::BrokerState as RegistrationState;
 use vltava_model::{ErrorCode, NodeId, Refusal};
+use vltava_node::metrics::are_client_labels_visible;
 use vltava_proto::v1::{
     ClientConnection, ClientName, CloseConnectionsRequest, ConnectionFilter, ListConnectionsRequest,
     ListConnectionsResponse,
@@ -43,22 +44,10 @@ pub async fn list(
     let mut response = run(state, caller, action, &request.filter.unwrap_or_default(), request.here).await?;
     keep_newest_pushes(&mut response.connections);
     for telemetry in response.connections.iter_mut().filter_map(|it| it.telemetry.as_mut()) {
-        telemetry.metrics.retain(|metric| {
-            let mut resources = metric.labels.split(',').filter_map(labelled_resource);
-            resources.all(|resource| may(caller, Operation::Describe, &resource))
-        });
+        let may_describe = |kind, name: &str| may(caller, Operation::Describe, &Resource::named(kind, name));
+        telemetry.metrics.retain(|metric| are_client_labels_visible(&metric.labels, may_describe));
     }
     Ok(response)
-}
-
-/// The resource that a label of a client's metric names (KIP-714).
-fn labelled_resource(label: &str) -> Option<Resource<'_>> {
-    match label.split_once('=')? {
-        ("topic", name) => Some(Resource::Topic(name)),
-        ("group_id", name) => Some(Resource::Group(name)),
-        ("transactional_id", name) => Some(Resource::TransactionalId(name)),
-        _ => None,
-    }
 }
 
 /// A client that changes its connection or broker for telemetry leaves an outdated push on the previous one.

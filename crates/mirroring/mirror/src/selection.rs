@@ -19,9 +19,11 @@ impl Selection {
     /// Hides each alternative of a pattern that is a plain name, as in `orders|payroll`.
     pub fn hide_names(pattern: &str, may_describe: impl Fn(&str) -> bool) -> String {
         let shown = pattern.split('|').map(|part| {
-            let name = part.replace("\\.", ".");
+            let bare =
+                part.trim_start_matches(['^', '(']).trim_start_matches("?:").trim_end_matches(['$', ')']);
+            let name = bare.replace("\\.", ".");
             let is_name = !name.is_empty() && !name.contains(|it| r"\*+?()[]{}^$".contains(it));
-            if is_name && !may_describe(&name) { Self::HIDDEN } else { part }
+            if is_name && !may_describe(&name) { part.replace(bare, Self::HIDDEN) } else { part.to_owned() }
         });
         Vec::from_iter(shown).join("|")
     }
@@ -63,6 +65,7 @@ mod tests {
         let shown = Selection::hide_names(r"orders|pay\.roll|logs-.*|audit", |name| name == "orders");
         assert_eq!(shown, "orders|<hidden>|logs-.*|<hidden>");
         assert!(Selection::new(&[shown], &[]).unwrap().matches("orders"));
+        assert_eq!(Selection::hide_names("^(?:a|b)$|(c)", |_| false), "^(?:<hidden>|<hidden>)$|(<hidden>)");
     }
 
     #[test]

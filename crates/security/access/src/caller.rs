@@ -103,7 +103,18 @@ pub enum Resource<'a> {
     User(&'a str),
 }
 
-impl Resource<'_> {
+impl<'a> Resource<'a> {
+    /// A type that no request here uses counts as the cluster.
+    pub const fn named(kind: ResourceType, name: &'a str) -> Self {
+        match kind {
+            ResourceType::Topic => Self::Topic(name),
+            ResourceType::Group => Self::Group(name),
+            ResourceType::TransactionalId => Self::TransactionalId(name),
+            ResourceType::User => Self::User(name),
+            _ => Self::Cluster,
+        }
+    }
+
     /// The resource type in access control lists.
     pub const fn kind(&self) -> ResourceType {
         match self {

@@ -13,6 +13,14 @@ use vltava_tests::fixtures::share_groups::{self, JOBS, WORKERS, configure, wait_
 use vltava_tests::fixtures::support::create;
 use vltava_tests::fixtures::transactional_producer::{Producer, Protocol};
 
+/// Waits until the deletion of a topic's records is held back for the results of their processing.
+fn wait_for_results(west: &Cluster, topic: &str) {
+    let is_held = |warning: String| warning.contains(topic) && warning.contains("among the uncopied records");
+    wait_status(west, "east", "a held deletion", |status| {
+        status["warnings"].as_array().into_iter().flatten().map(ToString::to_string).any(is_held)
+    });
+}
+
 fn wait_warning(west: &Cluster, warning: &str) {
     wait_status(west, "east", warning, |status| status["warnings"].to_string().contains(warning));
 }
@@ -130,8 +138,8 @@ fn the_standby_keeps_deleted_records_until_it_has_their_results() {
         delete_records(east, topic, 1);
     }
     wait_records(west, "clicks", 0);
-    for results in [FAILED, ORDERS] {
-        wait_warning(west, &format!("among the uncopied records of {results}"));
+    for topic in [JOBS, LATER] {
+        wait_for_results(west, topic);
     }
 
     // The job also outlasts a gap, which the copy has to skip.
@@ -161,7 +169,7 @@ fn a_deleted_dead_letter_stays_until_its_redriven_job_is_copied() {
     run(west, &format!("mirror pause east --topic {JOBS}")).ok();
     run(east, &format!("dead-letters redrive {WORKERS} --yes")).ok();
     delete_records(east, FAILED, 1);
-    wait_warning(west, &format!("among the uncopied records of {JOBS}"));
+    wait_for_results(west, FAILED);
     wait_count(west, 1);
 
     run(west, "mirror resume east").ok();

@@ -87,9 +87,12 @@ async fn follow(
         let required = round.required_ends(&results, &ends);
         match deferred.entry(topic).or_default().offer(moves[&topic].clone(), required, &ends.local).state {
             Some(moves) => released.extend(moves),
+            // Whoever may describe this topic sees the cause, so it does not name the others.
             None => {
-                let names = Vec::from_iter(results).join(", ");
-                causes.insert(topic, format!("their results may be among the uncopied records of {names}"));
+                _ = causes.insert(
+                    topic,
+                    "their results may be among the uncopied records of other topics".to_owned(),
+                )
             }
         }
     }

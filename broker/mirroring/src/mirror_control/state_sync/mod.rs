@@ -77,7 +77,7 @@ pub(super) async fn run(
         if metadata.topic(topic.name()).is_ok_and(|source| topic.has_source(source)) {
             round.topics.insert(topic.name().to_owned(), topic);
         } else if kind == RoundKind::Final {
-            return Err(blocked(format!("topic {} is not available at the source", topic.name())));
+            return Err(blocked("a topic is not available at the source".to_owned()));
         }
     }
     let mut outcome = Outcome::default();

@@ -11,7 +11,7 @@ mod visibility;
 use std::sync::{Arc, Mutex};
 
 pub use distribution::{Distribution, DistributionSnapshot};
-pub use visibility::visible_series;
+pub use visibility::{are_client_labels_visible, visible_series};
 use vltava_model::locking::MutexExt;
 
 /// A node's metrics. Clones share them.

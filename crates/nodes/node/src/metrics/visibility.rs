@@ -1,21 +1,20 @@
 //! Removes the series of topics and groups that a reader may not describe. It works on the text of a page, because
 //! that is what nodes relay to each other.
 
+use vltava_model::access::ResourceType;
+
 use super::Sample;
 
 /// A gauge counts what was removed, since a missing series would otherwise silence an alert unnoticed.
-pub fn visible_series(
-    page: &str,
-    may_describe_topic: impl Fn(&str) -> bool,
-    may_describe_group: impl Fn(&str) -> bool,
-) -> String {
+pub fn visible_series(page: &str, may_describe: impl Fn(ResourceType, &str) -> bool) -> String {
     let mut visible = String::with_capacity(page.len());
     let mut hidden = 0u32;
     for line in page.split_inclusive('\n') {
         let is_visible = line.starts_with('#')
             || labels(line).all(|(label, value)| match label {
-                "topic" => may_describe_topic(&value),
-                "group" => may_describe_group(&value),
+                "topic" => may_describe(ResourceType::Topic, &value),
+                "group" => may_describe(ResourceType::Group, &value),
+                "labels" => are_client_labels_visible(&value, &may_describe),
                 _ => true,
             });
         if is_visible {
@@ -29,6 +28,16 @@ pub fn visible_series(
         Sample::gauge("vltava_hidden_series", help, hidden.into()).write(&mut visible);
     }
     visible
+}
+
+/// The same for the labels that a client has pushed with a metric (KIP-714), as in `topic=orders,partition=0`.
+pub fn are_client_labels_visible(labels: &str, may_describe: impl Fn(ResourceType, &str) -> bool) -> bool {
+    labels.split(',').all(|label| match label.split_once('=') {
+        Some(("topic", name)) => may_describe(ResourceType::Topic, name),
+        Some(("group_id", name)) => may_describe(ResourceType::Group, name),
+        Some(("transactional_id", name)) => may_describe(ResourceType::TransactionalId, name),
+        _ => true,
+    })
 }
 
 /// The names and unescaped values of a series' labels.
@@ -69,9 +78,20 @@ mod tests {
     #[test]
     fn a_series_needs_the_permission_for_each_name_in_it() {
         let all = page(&[[GROUP, "orders"], [GROUP, "payroll"], ["audit", "orders"]]);
-        assert_eq!(visible_series(&all, |_| true, |_| true), all);
-        let visible = visible_series(&all, |topic| topic == "orders", |group| group == GROUP);
+        assert_eq!(visible_series(&all, |_, _| true), all);
+        let visible = visible_series(&all, |kind, name| {
+            name == if kind == ResourceType::Topic { "orders" } else { GROUP }
+        });
         let gauge = visible.strip_prefix(&page(&[[GROUP, "orders"]])).expect(&visible);
         assert!(gauge.ends_with("\nvltava_hidden_series 2\n"), "{gauge}");
+    }
+
+    #[test]
+    fn so_does_a_series_that_a_client_has_pushed() {
+        for label in ["topic", "group_id", "transactional_id"] {
+            let page = format!("vltava_client_gauge{{name=\"rate\",labels=\"node=1,{label}=payroll\"}} 1\n");
+            assert_eq!(visible_series(&page, |_, name| name == "payroll"), page);
+            assert!(!visible_series(&page, |_, _| false).contains("payroll"), "{label}");
+        }
     }
 }
