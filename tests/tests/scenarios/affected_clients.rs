@@ -40,7 +40,7 @@ fn a_new_password_counts_the_connections_with_the_old_one() {
     };
     let _connections: Vec<_> = cluster.ids().into_iter().map(log_in).collect();
     let said = cluster.cli_with(&["users", "create", "alice", "--replace"], b"the second one").ok();
-    assert!(said.contains("3 connections still use the old one"), "{said}");
+    assert!(said.contains("3 open connections still use it"), "{said}");
 }
 
 #[test]
