@@ -438,3 +438,11 @@ fn topics_that_the_user_may_not_describe_are_not_taken_for_healthy() {
     assert!(health.clients.contains("that this user may describe"), "{}", health.clients);
     assert!(!StopCheck::of(&snapshot, &[3].into(), PausePolicy::Accept).unwrap().may_stop);
 }
+
+#[test]
+fn no_node_may_stop_while_it_is_unknown_whether_topics_are_hidden() {
+    let check = |snapshot| StopCheck::of(&snapshot, &[3].into(), PausePolicy::Accept).unwrap();
+    assert!(check(well()).may_stop);
+    let unknown = check(snapshot_with(|it| it.conditions.clear()));
+    assert!(!unknown.may_stop && unknown.may_pass());
+}
