@@ -19,7 +19,7 @@ pub(super) fn check(
     let mut healthy = 0;
     for broker in &cluster.brokers {
         let id = broker.node_id;
-        let condition = snapshot.conditions.iter().find(|it| it.broker_id == id);
+        let condition = snapshot.conditions().iter().find(|it| it.broker_id == id);
         if let Some(refusal) = condition.and_then(|it| it.registration_refusal.clone()) {
             problems.push(Problem::new(
                 "broker",
@@ -94,7 +94,7 @@ pub(super) fn check_directories(
         for directory in &broker.log_dirs {
             all += 1;
             let path = &directory.path;
-            let condition = snapshot.conditions.iter().find(|it| it.broker_id == id);
+            let condition = snapshot.conditions().iter().find(|it| it.broker_id == id);
             if condition.is_some_and(|it| it.unmounted_directories.contains(path)) {
                 let what =
                     format!("log directory {path} of broker {id} is offline: its volume was not mounted");

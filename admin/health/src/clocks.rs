@@ -13,7 +13,7 @@ pub(crate) const UNCONFIRMED_TIME: &str = "unconfirmed-time";
 const CLOCK_ERROR_MAX_MS: u64 = 10_000;
 
 pub(crate) fn warnings(snapshot: &ClusterSnapshot) -> impl Iterator<Item = Problem> {
-    snapshot.conditions.iter().filter_map(move |broker| {
+    snapshot.conditions().iter().filter_map(move |broker| {
         // Without a trusted time, nothing shows that the machine's clock is the wrong one.
         let Some(reason) = &broker.retention_hold else {
             return wrong_clock("broker", broker.broker_id, broker.clock_error_ms);
@@ -37,7 +37,7 @@ pub(crate) fn wrong_clock(role: &str, node: u32, error_ms: i64) -> Option<Proble
 
 /// The brokers that reject writes to the scheduled topics that they lead.
 pub(crate) fn unconfirmed_brokers(snapshot: &ClusterSnapshot) -> BTreeSet<u32> {
-    snapshot.conditions.iter().filter(|it| is_unconfirmed(it)).map(|it| it.broker_id).collect()
+    snapshot.conditions().iter().filter(|it| is_unconfirmed(it)).map(|it| it.broker_id).collect()
 }
 
 /// `partitions` are the scheduled ones that are led by [`unconfirmed_brokers`].
@@ -46,7 +46,7 @@ pub(crate) fn refused_schedules(
     partitions: &[&Partition<'_>],
 ) -> Option<Problem> {
     let leaders: BTreeSet<u32> = partitions.iter().filter_map(|it| it.leader).collect();
-    let first = snapshot.conditions.iter().find(|it| leaders.contains(&it.broker_id))?;
+    let first = snapshot.conditions().iter().find(|it| leaders.contains(&it.broker_id))?;
     let what = format!(
         "scheduled topics reject writes and deliver nothing, because the time of {} is not confirmed: {}",
         named_nodes("broker", &leaders),

@@ -64,6 +64,9 @@ pub const FORBIDDEN: &str = "forbidden";
 /// The kind of a problem that only means that a request failed.
 const UNKNOWN: &str = "unknown";
 
+/// What the brokers' conditions are called in a message.
+const MACHINES: &str = "brokers' machines";
+
 /// Partitions, topics or groups that the text of a problem names.
 const NAMES_MAX: usize = 5;
 
@@ -192,13 +195,14 @@ impl Health {
         let absent =
             partitions::AbsentBrokers { unavailable: snapshot.unavailable(), refused: snapshot.refused() };
         let mut expired = quorum.as_ref().map(quorum::Quorum::with_expired_certificate).unwrap_or_default();
-        expired.extend(brokers::with_expired_certificate(&snapshot.conditions));
+        expired.extend(brokers::with_expired_certificate(snapshot.conditions()));
         let brokers = value_or_problem(&snapshot.cluster, "brokers", &mut others)
             .map(|cluster| brokers::check(cluster, &expired, snapshot, &mut others));
+        others.extend(snapshot.conditions.as_ref().err().map(|error| Problem::unknown(MACHINES, error)));
         let unreachable = links::unreachable(snapshot);
         others.extend(links::problems(&unreachable));
-        others.extend(snapshot.conditions.iter().filter_map(machines::halted_replicas));
-        others.extend(snapshot.conditions.iter().flat_map(sign_on::problems));
+        others.extend(snapshot.conditions().iter().filter_map(machines::halted_replicas));
+        others.extend(snapshot.conditions().iter().flat_map(sign_on::problems));
         let brokers = brokers.map(|it| Count { healthy: it.healthy.saturating_sub(unreachable.len()), ..it });
         let out_of_sync_remedy = links::out_of_sync_remedy(snapshot);
         let directories = value_or_problem(&snapshot.disks, "log directories", &mut others)
@@ -216,10 +220,10 @@ impl Health {
         let refusing = partitions.as_ref().map(|it| it.scheduled_on(&unconfirmed)).unwrap_or_default();
         others.extend(clocks::refused_schedules(snapshot, &refusing));
         let mirrors =
-            mirrors::MirrorFindings::of(snapshot.conditions.iter().flat_map(|it| &it.mirror_problems));
+            mirrors::MirrorFindings::of(snapshot.conditions().iter().flat_map(|it| &it.mirror_problems));
         others.extend(mirrors.problems);
-        others.extend(capacity::refusals(&snapshot.conditions));
-        let read_only = snapshot.conditions.iter().map(|it| it.read_only_partitions).max().unwrap_or(0);
+        others.extend(capacity::refusals(snapshot.conditions()));
+        let read_only = snapshot.conditions().iter().map(|it| it.read_only_partitions).max().unwrap_or(0);
         // Without an active controller other requests fail as well: its absence is reported already.
         problems.extend(others.into_iter().filter(|it| active_controller.is_some() || it.kind != UNKNOWN));
         let tolerance = quorum.as_ref().zip(partitions.as_ref()).map(|(quorum, partitions)| {

@@ -19,7 +19,7 @@ pub(super) type Unreachable = BTreeMap<u32, BTreeSet<u32>>;
 pub(super) fn unreachable(snapshot: &ClusterSnapshot) -> Unreachable {
     let unavailable = snapshot.unavailable();
     let mut reporters = Unreachable::new();
-    for reporter in snapshot.conditions.iter().filter(|it| !unavailable.contains(&it.broker_id)) {
+    for reporter in snapshot.conditions().iter().filter(|it| !unavailable.contains(&it.broker_id)) {
         for broker in reporter.unreachable_brokers.iter().filter(|id| !unavailable.contains(id)) {
             reporters.entry(*broker).or_default().insert(reporter.broker_id);
         }
@@ -55,7 +55,7 @@ pub(super) fn out_of_sync_remedy(snapshot: &ClusterSnapshot) -> Option<String> {
     if !unreachable.is_empty() {
         return Some(format!("repair the connections to {}", named_nodes("broker", &unreachable)));
     }
-    if let Some(broker) = snapshot.conditions.iter().find(|it| !it.halted_replicas.is_empty()) {
+    if let Some(broker) = snapshot.conditions().iter().find(|it| !it.halted_replicas.is_empty()) {
         return Some(format!(
             "release the halted replicas of broker {}; others catch up by themselves",
             broker.broker_id
@@ -66,7 +66,7 @@ pub(super) fn out_of_sync_remedy(snapshot: &ClusterSnapshot) -> Option<String> {
             "broker {id} has left the cluster: replace it with `vltava topics reassign TOPIC --partition N --to IDS`"
         ));
     }
-    let id = snapshot.conditions.iter().find(|it| it.is_leaving_isr)?.broker_id;
+    let id = snapshot.conditions().iter().find(|it| it.is_leaving_isr)?.broker_id;
     Some(format!(
         "broker {id} was drained with --leave-isr, and rejoins after `vltava brokers drain {id} --undo`; other \
          replicas catch up by themselves"
@@ -98,7 +98,7 @@ impl Comparison {
 pub(super) fn slow_brokers(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     let unavailable = snapshot.unavailable();
     let mut by_follower: BTreeMap<u32, Vec<Comparison>> = BTreeMap::new();
-    for leader in &snapshot.conditions {
+    for leader in snapshot.conditions() {
         for follower in leader.follower_latencies.iter().filter(|it| !unavailable.contains(&it.broker_id)) {
             by_follower.entry(follower.broker_id).or_default().extend(Comparison::of(leader, follower));
         }
@@ -116,7 +116,7 @@ fn slow_broker(snapshot: &ClusterSnapshot, id: u32, comparisons: &[Comparison]) 
         "broker {id} is slow: it acknowledges replicated records after {latency_ms} ms, and other followers \
          after {others_ms} ms"
     );
-    let remedy = match snapshot.conditions.iter().any(|it| it.broker_id == id && it.is_leaving_isr) {
+    let remedy = match snapshot.conditions().iter().any(|it| it.broker_id == id && it.is_leaving_isr) {
         true => "check its network, disk and CPU before you end its drain".to_owned(),
         false => format!(
             "check its network, disk and CPU; to keep acks=all from waiting for it meanwhile, run `vltava \

@@ -30,7 +30,7 @@ pub(super) fn halted_replicas(broker: &BrokerCondition) -> Option<Problem> {
 }
 
 pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
-    let brokers = || snapshot.conditions.iter();
+    let brokers = || snapshot.conditions().iter();
     let mut warnings = duplicates(snapshot);
     warnings.extend(new_metadata_directories(snapshot));
     warnings.extend(brokers().filter_map(reverted_disks));
@@ -47,7 +47,7 @@ fn duplicates(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     let of_controllers =
         controllers.filter_map(|it| Some((it.id, it.condition.as_ref()?.duplicate_seen_ms_ago?)));
     let of_brokers =
-        snapshot.conditions.iter().filter_map(|it| Some((it.broker_id, it.duplicate_seen_ms_ago?)));
+        snapshot.conditions().iter().filter_map(|it| Some((it.broker_id, it.duplicate_seen_ms_ago?)));
     let mut sightings: Vec<_> =
         of_controllers.chain(of_brokers).filter(|(_, ago)| *ago < REPORT_PERIOD_MS).collect();
     sightings.sort_unstable();

@@ -41,7 +41,7 @@ pub struct ClusterSnapshot {
     pub(super) disks: Result<Vec<BrokerLogDirs>, ClientError>,
     /// Empty where the request failed.
     pub(super) moves: Moves,
-    pub(super) conditions: Vec<BrokerCondition>,
+    pub(super) conditions: Result<Vec<BrokerCondition>, ClientError>,
     /// `None` where the request failed.
     pub(super) healing: Option<HealingStatus>,
     pub(super) config: ConfigValues,
@@ -104,7 +104,7 @@ impl ClusterSnapshot {
             topics,
             disks,
             moves: moves.unwrap_or_default().into(),
-            conditions: conditions.unwrap_or_default(),
+            conditions,
             healing: None,
             now_ms: i64::try_from(now.as_millis()).unwrap_or(i64::MAX),
         }
@@ -116,9 +116,14 @@ impl ClusterSnapshot {
         self.quorum.as_ref().err().filter(|_| !is_any_known)
     }
 
+    /// The conditions that are known.
+    pub(super) fn conditions(&self) -> &[BrokerCondition] {
+        self.conditions.as_deref().unwrap_or_default()
+    }
+
     /// The topics that are missing here, because the caller may not describe them.
     pub(super) fn hidden_topics(&self) -> Option<Problem> {
-        let count = self.conditions.iter().map(|it| it.hidden_topics).max().filter(|count| *count > 0)?;
+        let count = self.conditions().iter().map(|it| it.hidden_topics).max().filter(|count| *count > 0)?;
         let what = format!("the topics that this user may not describe were not checked ({count})");
         Some(Problem::new("hidden-topics", what, "ask as a user that may describe all topics"))
     }
@@ -132,7 +137,11 @@ impl ClusterSnapshot {
 
     /// Brokers that run, but that the controllers do not let join.
     pub(super) fn refused(&self) -> BTreeSet<u32> {
-        self.conditions.iter().filter(|it| it.registration_refusal.is_some()).map(|it| it.broker_id).collect()
+        self.conditions()
+            .iter()
+            .filter(|it| it.registration_refusal.is_some())
+            .map(|it| it.broker_id)
+            .collect()
     }
 
     /// `None` if the brokers could not be listed.

@@ -118,15 +118,12 @@ impl StopCheck {
             )),
             Err(error) => obstacles.push(unknown("partitions", error)),
         }
+        // The conditions say which topics are hidden and which brokers are unreachable.
+        obstacles.extend(snapshot.conditions.as_ref().err().map(|error| unknown(super::MACHINES, error)));
         let (mut obstacles, pauses): (Vec<_>, Vec<_>) = obstacles
             .into_iter()
             .partition(|it| it.passes || it.problem.kind == TOO_MANY_NODES || pauses == PausePolicy::Refuse);
         obstacles.extend(snapshot.hidden_topics().map(permanent));
-        // The brokers' conditions say which topics are hidden and which brokers are unreachable.
-        if obstacles.is_empty() && snapshot.conditions.is_empty() {
-            let what = "cannot get the condition of the brokers";
-            obstacles.push(temporary(Problem::new(super::UNKNOWN, what, "try again, or add --wait")));
-        }
         let node = nodes.first().copied().filter(|_| nodes.len() == 1);
         Self { node, nodes: nodes.clone(), may_stop: obstacles.is_empty(), obstacles, pauses }
     }

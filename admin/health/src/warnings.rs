@@ -33,20 +33,20 @@ const LOW_SPACE_FRACTION: u64 = 20;
 const LOW_SPACE_BYTES: u64 = 10 << 30;
 
 pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
-    let mut warnings = filling_disks(snapshot.disks.iter().flatten(), &snapshot.conditions);
-    let brokers = snapshot.conditions.iter();
+    let mut warnings = filling_disks(snapshot.disks.iter().flatten(), snapshot.conditions());
+    let brokers = snapshot.conditions().iter();
     warnings.extend(
         brokers.filter_map(|it| expiring_certificate(it.broker_id, &it.certificates, snapshot.now_ms)),
     );
     warnings.extend(snapshot.hidden_topics());
     warnings.extend(crate::clocks::warnings(snapshot));
     warnings.extend(crate::machines::warnings(snapshot));
-    warnings.extend(crate::sign_on::warnings(&snapshot.conditions));
+    warnings.extend(crate::sign_on::warnings(snapshot.conditions()));
     warnings.extend(controller_machines(snapshot));
     warnings.extend(controllers_without_vote(snapshot));
     if let Ok(cluster) = &snapshot.cluster {
         warnings.extend(drained_brokers(cluster));
-        warnings.extend(unfinished_upgrade(cluster, &snapshot.conditions));
+        warnings.extend(unfinished_upgrade(cluster, snapshot.conditions()));
         if let Ok(topics) = &snapshot.topics {
             let brokers = cluster.brokers.len();
             warnings.extend(internal_topics_with_few_replicas(brokers, &snapshot.config, topics));
@@ -57,19 +57,19 @@ pub(super) fn warnings(snapshot: &ClusterSnapshot) -> Vec<Problem> {
     warnings.extend(crate::links::slow_brokers(snapshot));
     warnings.extend(blocked_moves(&snapshot.moves));
     warnings.extend(snapshot.healing.iter().flat_map(HealingStatus::warnings));
-    warnings.extend(abandoned_groups(&snapshot.conditions));
-    warnings.extend(unwritten_dead_letters(&snapshot.conditions));
-    warnings.extend(expiring_dead_letters(&snapshot.conditions));
-    warnings.extend(unlimited_retries(&snapshot.conditions));
-    warnings.extend(held_deliveries(&snapshot.conditions));
-    warnings.extend(refused_deliveries(&snapshot.conditions));
-    warnings.extend(tiering_problems(&snapshot.conditions));
-    warnings.extend(rejected_store(&snapshot.conditions));
-    warnings.extend(outdated_catalog(&snapshot.conditions));
-    warnings.extend(impaired_schema_registry(&snapshot.conditions));
-    warnings.extend(overdue_transactions(&snapshot.conditions));
-    warnings.extend(crate::capacity::warnings(&snapshot.conditions));
-    warnings.extend(throttled_clients(&snapshot.conditions));
+    warnings.extend(abandoned_groups(snapshot.conditions()));
+    warnings.extend(unwritten_dead_letters(snapshot.conditions()));
+    warnings.extend(expiring_dead_letters(snapshot.conditions()));
+    warnings.extend(unlimited_retries(snapshot.conditions()));
+    warnings.extend(held_deliveries(snapshot.conditions()));
+    warnings.extend(refused_deliveries(snapshot.conditions()));
+    warnings.extend(tiering_problems(snapshot.conditions()));
+    warnings.extend(rejected_store(snapshot.conditions()));
+    warnings.extend(outdated_catalog(snapshot.conditions()));
+    warnings.extend(impaired_schema_registry(snapshot.conditions()));
+    warnings.extend(overdue_transactions(snapshot.conditions()));
+    warnings.extend(crate::capacity::warnings(snapshot.conditions()));
+    warnings.extend(throttled_clients(snapshot.conditions()));
     warnings
 }
 
@@ -131,7 +131,7 @@ fn expiring_certificate(node: u32, certificates: &[CertificateExpiry], now_ms: i
 
 /// Disks, certificates and clocks of nodes that are only controllers. The others report theirs as brokers.
 fn controller_machines(snapshot: &ClusterSnapshot) -> Vec<Problem> {
-    let is_broker = |id| snapshot.conditions.iter().any(|broker| broker.broker_id == id);
+    let is_broker = |id| snapshot.conditions().iter().any(|broker| broker.broker_id == id);
     let controllers = snapshot.quorum.iter().flat_map(|quorum| quorum.voters.iter().chain(&quorum.observers));
     let mut warnings = Vec::new();
     for controller in controllers.filter(|controller| !is_broker(controller.id)) {

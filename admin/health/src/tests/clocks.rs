@@ -5,8 +5,8 @@ use vltava_proto::v1::ClockHold;
 use super::*;
 
 fn hold(snapshot: &mut ClusterSnapshot, index: usize, cause: ClockHold) {
-    snapshot.conditions[index].retention_hold = Some("the reason".into());
-    snapshot.conditions[index].clock_hold = cause.into();
+    snapshot.conditions_mut()[index].retention_hold = Some("the reason".into());
+    snapshot.conditions_mut()[index].clock_hold = cause.into();
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn each_cause_of_an_uncertain_time_has_its_remedy() {
         let health = Health::of(&snapshot_with(|snapshot| {
             without_node_3(snapshot);
             hold(snapshot, 0, cause);
-            snapshot.conditions[0].clock_error_ms = -29 * DAY_MS;
+            snapshot.conditions_mut()[0].clock_error_ms = -29 * DAY_MS;
         }));
         health.warnings.into_iter().find(|it| it.kind == "clock").unwrap()
     };

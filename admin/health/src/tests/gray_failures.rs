@@ -7,7 +7,7 @@ use super::*;
 /// A row has one leader's latencies of brokers 1 to 3; 0 is none.
 fn slow_brokers(latencies: [[u64; 3]; 3]) -> Vec<String> {
     let mut snapshot = well();
-    for (leader, row) in snapshot.conditions.iter_mut().zip(latencies) {
+    for (leader, row) in snapshot.conditions_mut().iter_mut().zip(latencies) {
         let all = (1..).zip(row).map(|(broker_id, median_ms)| FollowerLatency { broker_id, median_ms });
         leader.follower_latencies = all.filter(|it| it.median_ms > 0).collect();
     }
@@ -30,7 +30,7 @@ fn only_a_broker_that_is_much_slower_than_the_others_is_named() {
 #[test]
 fn a_broken_link_is_named_as_the_cause_unless_the_broker_is_fenced() {
     let mut snapshot = well();
-    snapshot.conditions[1].unreachable_brokers = vec![3];
+    snapshot.conditions_mut()[1].unreachable_brokers = vec![3];
     topic(&mut snapshot).partitions = vec![partition(0, Some(3), &[1, 3])];
     let health = Health::of(&snapshot);
     assert_eq!(health.brokers, Some(Count { all: 3, healthy: 2 }));
@@ -43,9 +43,9 @@ fn a_broken_link_is_named_as_the_cause_unless_the_broker_is_fenced() {
 #[test]
 fn a_broker_that_is_cut_off_in_both_directions_is_the_only_one_named() {
     let mut snapshot = well();
-    snapshot.conditions[0].unreachable_brokers = vec![3];
-    snapshot.conditions[1].unreachable_brokers = vec![3];
-    snapshot.conditions[2].unreachable_brokers = vec![1, 2];
+    snapshot.conditions_mut()[0].unreachable_brokers = vec![3];
+    snapshot.conditions_mut()[1].unreachable_brokers = vec![3];
+    snapshot.conditions_mut()[2].unreachable_brokers = vec![1, 2];
     let named: Vec<_> = Health::of(&snapshot).problems.into_iter().map(|problem| problem.what).collect();
     assert_eq!(named, ["broker 3 has a controller session, but brokers 1 and 2 cannot reach it"]);
 }

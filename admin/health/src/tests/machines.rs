@@ -54,8 +54,8 @@ fn check_outvoted(silence: &str, is_outvoted: bool) {
         let voter = &mut snapshot.quorum.as_mut().unwrap().voters[2];
         voter.silence = Some(silence.into());
         voter.is_outvoted = is_outvoted;
-        snapshot.conditions[2].registration_refusal = Some("the controllers lack metadata".into());
-        snapshot.conditions[2].retention_hold = Some("no majority agrees on the time".into());
+        snapshot.conditions_mut()[2].registration_refusal = Some("the controllers lack metadata".into());
+        snapshot.conditions_mut()[2].retention_hold = Some("no majority agrees on the time".into());
     }));
     assert!(!kinds(&health.warnings).contains("clock"), "{health:?}");
     assert_eq!(kinds(&health.problems), "controller broker under-replicated");
@@ -98,18 +98,18 @@ fn a_leaderless_partition_gets_the_remedy_that_fits_its_replicas() {
 
 #[test]
 fn a_halted_replica_is_a_problem_and_the_other_findings_are_warnings() {
-    let health = Health::of(&snapshot_with(|it| it.conditions[1].halted_replicas = vec![replica("t")]));
+    let health = Health::of(&snapshot_with(|it| it.conditions_mut()[1].halted_replicas = vec![replica("t")]));
     assert!(
         remedy(&health, "halted-replica")
             .contains("`vltava brokers release-replica 2 --topic t --partition 0`")
     );
 
     let health = Health::of(&snapshot_with(|snapshot| {
-        snapshot.conditions[0].duplicate_seen_ms_ago = Some(1000);
-        snapshot.conditions[1].duplicate_seen_ms_ago = Some(2 * 3_600_000);
-        snapshot.conditions[1].reverted_directories = vec!["/d".into()];
-        snapshot.conditions[1].reverted_last_copies = vec![replica("single")];
-        snapshot.conditions[2].unknown_replicas = vec!["/d/x.unknown".into()];
+        snapshot.conditions_mut()[0].duplicate_seen_ms_ago = Some(1000);
+        snapshot.conditions_mut()[1].duplicate_seen_ms_ago = Some(2 * 3_600_000);
+        snapshot.conditions_mut()[1].reverted_directories = vec!["/d".into()];
+        snapshot.conditions_mut()[1].reverted_last_copies = vec![replica("single")];
+        snapshot.conditions_mut()[2].unknown_replicas = vec!["/d/x.unknown".into()];
     }));
     assert!(health.healthy);
     assert_eq!(kinds(&health.warnings), "duplicate-node reverted-disk unknown-data");

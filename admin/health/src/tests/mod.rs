@@ -65,10 +65,16 @@ fn well() -> ClusterSnapshot {
         }])),
         disks: Ok(vec![BrokerLogDirs { broker_id: 1, log_dirs: vec![directory], error: None }]),
         moves: Moves::default(),
-        conditions: (1..=3).map(condition).collect(),
+        conditions: Ok((1..=3).map(condition).collect()),
         config: ConfigValues { voters: [1, 2, 3].into(), ..ConfigValues::default() },
         healing: None,
         now_ms: 1_000 * DAY_MS,
+    }
+}
+
+impl ClusterSnapshot {
+    fn conditions_mut(&mut self) -> &mut Vec<BrokerCondition> {
+        self.conditions.as_mut().unwrap()
     }
 }
 
@@ -206,7 +212,7 @@ fn each_early_warning_has_its_command() {
     };
     let fills = |snapshot: &mut ClusterSnapshot| {
         let filling = FillingDirectory { path: "/d".into(), full_in_seconds: 3 * 3_600 + 5 };
-        snapshot.conditions[0].filling_directories.push(filling);
+        snapshot.conditions_mut()[0].filling_directories.push(filling);
     };
     assert_eq!(
         warned(fills),
@@ -222,23 +228,26 @@ fn each_early_warning_has_its_command() {
             listener: listener.into(),
             expires_ms: snapshot.now_ms + days * DAY_MS + 1,
         };
-        snapshot.conditions[1].certificates = vec![expiry("KAFKA", 29), expiry("HTTP", 31)];
+        snapshot.conditions_mut()[1].certificates = vec![expiry("KAFKA", 29), expiry("HTTP", 31)];
     };
     assert_eq!(warned(expires), "certificate: the certificate of node 2 expires in 29 days: KAFKA");
     assert_eq!(
-        warned(|snapshot| snapshot.conditions[2].clock_error_ms = -3 * 3_600_000),
+        warned(|snapshot| snapshot.conditions_mut()[2].clock_error_ms = -3 * 3_600_000),
         "clock: the clock of broker 3's machine is 3 hours behind the others'"
     );
     assert!(
-        warned(|snapshot| snapshot.conditions[2].retention_hold = Some("it jumped".into()))
+        warned(|snapshot| snapshot.conditions_mut()[2].retention_hold = Some("it jumped".into()))
             .contains("it jumped")
     );
     let upgraded = |snapshot: &mut ClusterSnapshot| {
-        snapshot.conditions.iter_mut().for_each(|it| it.levels = Some(LevelRange { lowest: 1, highest: 3 }));
+        snapshot
+            .conditions_mut()
+            .iter_mut()
+            .for_each(|it| it.levels = Some(LevelRange { lowest: 1, highest: 3 }));
     };
     assert!(warned(upgraded).starts_with("upgrade: an upgrade is not finalized"));
     let half = |snapshot: &mut ClusterSnapshot| {
-        snapshot.conditions[0].levels = Some(LevelRange { lowest: 1, highest: 3 })
+        snapshot.conditions_mut()[0].levels = Some(LevelRange { lowest: 1, highest: 3 })
     };
     assert!(warned(half).contains("brokers 2 and 3 can't support feature level 3"));
     assert!(warned(|snapshot| topic(snapshot).min_insync_replicas = Some(3)).starts_with("min-insync: "));
@@ -253,17 +262,17 @@ fn each_early_warning_has_its_command() {
     );
     let abandoned = |snapshot: &mut ClusterSnapshot| {
         let group = AbandonedGroup { group_id: "billing".into(), lag: 7, lag_ms: 900_000 };
-        snapshot.conditions[0].abandoned_groups.push(group);
+        snapshot.conditions_mut()[0].abandoned_groups.push(group);
     };
     assert!(warned(abandoned).ends_with("by up to 15 minutes: billing"));
     let overdue = |snapshot: &mut ClusterSnapshot| {
         let open = OverdueTransaction { transactional_id: "pay".into(), open_ms: 90_000, timeout_ms: 60_000 };
-        snapshot.conditions[0].overdue_transactions.push(open);
+        snapshot.conditions_mut()[0].overdue_transactions.push(open);
     };
     assert!(warned(overdue).starts_with("overdue-transaction: "));
     let throttled = |snapshot: &mut ClusterSnapshot| {
         let client = ThrottledClient { user: "alice".into(), client_id: "app".into(), wait_ms: 5 };
-        snapshot.conditions[0].throttled_clients.push(client);
+        snapshot.conditions_mut()[0].throttled_clients.push(client);
     };
     assert!(warned(throttled).ends_with("app of alice"));
 }
@@ -364,6 +373,7 @@ fn each_trouble_is_named_and_says_whether_requests_are_refused() {
     };
     assert_eq!(said(&lost), ("controller quorum".into(), refused), "what follows from it is not said again");
     assert_eq!(said(&|snapshot| snapshot.topics = Err(away())), ("unknown".into(), State::Unknown));
+    assert_eq!(said(&|snapshot| snapshot.conditions = Err(away())), ("unknown".into(), State::Unknown));
     let secret = || ClientError::new(ErrorCode::ClusterAuthorizationFailed, "no");
     assert_eq!(said(&|snapshot| snapshot.cluster = Err(secret())), (FORBIDDEN.into(), State::Unknown));
 }
@@ -385,7 +395,7 @@ fn a_broker_with_an_expired_certificate_is_not_to_be_replaced() {
     let health = Health::of(&snapshot_with(|snapshot| {
         snapshot.cluster.as_mut().unwrap().brokers[2].state = BrokerState::Fenced.into();
         let message = "broker 3 does not answer: invalid peer certificate: certificate expired".into();
-        snapshot.conditions[2].error = Some(ErrorDetail { message, ..ErrorDetail::default() });
+        snapshot.conditions_mut()[2].error = Some(ErrorDetail { message, ..ErrorDetail::default() });
     }));
     assert!(health.problems[0].remedy.contains("`vltava security renew`"), "{health:?}");
 }
@@ -401,7 +411,7 @@ fn a_node_that_is_only_a_controller_is_warned_of_too() {
         ..ControllerCondition::default()
     });
     assert_eq!(kinds(&Health::of(&snapshot).warnings), "", "its broker reports for it");
-    snapshot.conditions.pop();
+    snapshot.conditions_mut().pop();
     assert_eq!(kinds(&Health::of(&snapshot).warnings), "filling-disk certificate clock");
 }
 
@@ -424,7 +434,7 @@ fn long_lists_are_cut() {
 fn a_name_in_a_remedy_stays_one_word_of_one_command() {
     let health = Health::of(&snapshot_with(|snapshot| {
         let group = AbandonedGroup { group_id: "-a`; b".into(), lag: 7, lag_ms: 900_000 };
-        snapshot.conditions[0].abandoned_groups.push(group);
+        snapshot.conditions_mut()[0].abandoned_groups.push(group);
     }));
     let commands: Vec<&str> = health.warnings[0].remedy.split('`').skip(1).step_by(2).collect();
     assert_eq!(commands, [r"vltava groups delete -- $'-a\140; b'"]);
@@ -432,7 +442,7 @@ fn a_name_in_a_remedy_stays_one_word_of_one_command() {
 
 #[test]
 fn topics_that_the_user_may_not_describe_are_not_taken_for_healthy() {
-    let snapshot = snapshot_with(|it| it.conditions[0].hidden_topics = 2);
+    let snapshot = snapshot_with(|it| it.conditions_mut()[0].hidden_topics = 2);
     let health = Health::of(&snapshot);
     assert_eq!(kinds(&health.warnings), "hidden-topics");
     assert!(health.clients.contains("that this user may describe"), "{}", health.clients);
@@ -443,6 +453,7 @@ fn topics_that_the_user_may_not_describe_are_not_taken_for_healthy() {
 fn no_node_may_stop_while_it_is_unknown_whether_topics_are_hidden() {
     let check = |snapshot| StopCheck::of(&snapshot, &[3].into(), PausePolicy::Accept).unwrap();
     assert!(check(well()).may_stop);
-    let unknown = check(snapshot_with(|it| it.conditions.clear()));
+    let lost = ClientError::new(ErrorCode::BrokerNotAvailable, "no session");
+    let unknown = check(snapshot_with(|it| it.conditions = Err(lost)));
     assert!(!unknown.may_stop && unknown.may_pass());
 }

@@ -108,8 +108,8 @@ fn a_mistyped_preferred_rack_is_a_warning() {
 #[test]
 fn an_unreachable_member_of_an_idle_isr_is_no_reserve() {
     let mut snapshot = in_racks("abc", &[1, 2, 3]);
-    snapshot.conditions[0].unreachable_brokers = vec![3];
-    snapshot.conditions[1].unreachable_brokers = vec![3];
+    snapshot.conditions_mut()[0].unreachable_brokers = vec![3];
+    snapshot.conditions_mut()[1].unreachable_brokers = vec![3];
     let health = Health::of(&snapshot);
     assert_eq!(health.nodes_that_may_fail, Some(0));
     assert!(health.clients.ends_with("may stall"), "{}", health.clients);
