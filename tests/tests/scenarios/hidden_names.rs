@@ -126,10 +126,12 @@ fn no_method_or_route_names_what_its_caller_may_not_describe() {
         ("/api/healing", "a partition that you may not describe"),
         ("/api/changes/{kind}", "lacks the permission"),
         ("/metrics", "topic=\"orders\""),
-        ("/metrics", "vltava_hidden_series"),
+        ("/api/cluster", "hidden-topics"),
     ] {
         assert!(responses[place].iter().any(|it| it.contains(text)), "{place}: {:?}", responses[place]);
     }
+    let metrics = responses["/metrics"].concat();
+    assert!(metrics.contains("\nvltava_hidden_series ") && !metrics.contains("\nvltava_hidden_series 0\n"));
 
     let page = "/api/dead-letters?name=workers";
     assert_response(cluster, page, ALICE, 403, &["--operation DescribeConfigs --group workers"], &[HIDDEN]);

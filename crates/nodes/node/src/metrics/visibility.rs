@@ -5,10 +5,15 @@ use vltava_model::access::ResourceType;
 
 use super::Sample;
 
-/// A gauge counts what was removed, since a missing series would otherwise silence an alert unnoticed.
+const HIDDEN_SERIES: &str = "vltava_hidden_series";
+const HELP: &str = "Series of topics and groups that this user may not describe.";
+
+/// A gauge counts what was removed, since a missing series would otherwise silence an alert unnoticed. It is the
+/// page's last metric, and continues the count of a node that has filtered the page before.
 pub fn visible_series(page: &str, may_describe: impl Fn(ResourceType, &str) -> bool) -> String {
+    let (page, gauge) = page.split_once(&format!("# HELP {HIDDEN_SERIES} ")).unwrap_or((page, ""));
+    let mut hidden: u32 = gauge.split_whitespace().next_back().and_then(|it| it.parse().ok()).unwrap_or(0);
     let mut visible = String::with_capacity(page.len());
-    let mut hidden = 0u32;
     for line in page.split_inclusive('\n') {
         let is_visible = line.starts_with('#')
             || labels(line).all(|(label, value)| match label {
@@ -20,13 +25,10 @@ pub fn visible_series(page: &str, may_describe: impl Fn(ResourceType, &str) -> b
         if is_visible {
             visible.push_str(line);
         } else {
-            hidden += 1;
+            hidden = hidden.saturating_add(1);
         }
     }
-    if hidden > 0 {
-        let help = "Series of topics and groups that this user may not describe.";
-        Sample::gauge("vltava_hidden_series", help, hidden.into()).write(&mut visible);
-    }
+    Sample::gauge(HIDDEN_SERIES, HELP, hidden.into()).write(&mut visible);
     visible
 }
 
@@ -75,22 +77,35 @@ mod tests {
         page
     }
 
+    fn with_count(page: &str, hidden: u32) -> String {
+        let mut page = page.to_owned();
+        Sample::gauge(HIDDEN_SERIES, HELP, hidden.into()).write(&mut page);
+        page
+    }
+
     #[test]
     fn a_series_needs_the_permission_for_each_name_in_it() {
         let all = page(&[[GROUP, "orders"], [GROUP, "payroll"], ["audit", "orders"]]);
-        assert_eq!(visible_series(&all, |_, _| true), all);
+        assert_eq!(visible_series(&all, |_, _| true), with_count(&all, 0));
         let visible = visible_series(&all, |kind, name| {
             name == if kind == ResourceType::Topic { "orders" } else { GROUP }
         });
-        let gauge = visible.strip_prefix(&page(&[[GROUP, "orders"]])).expect(&visible);
-        assert!(gauge.ends_with("\nvltava_hidden_series 2\n"), "{gauge}");
+        assert_eq!(visible, with_count(&page(&[[GROUP, "orders"]]), 2));
+    }
+
+    #[test]
+    fn a_relayed_page_has_one_count_for_both_nodes() {
+        let all = page(&[["audit", "orders"], ["audit", "payroll"], ["audit", "salaries"]]);
+        let relayed = visible_series(&all, |_, name| name != "payroll");
+        let visible = visible_series(&relayed, |_, name| name != "salaries");
+        assert_eq!(visible, with_count(&page(&[["audit", "orders"]]), 2));
     }
 
     #[test]
     fn so_does_a_series_that_a_client_has_pushed() {
         for label in ["topic", "group_id", "transactional_id"] {
             let page = format!("vltava_client_gauge{{name=\"rate\",labels=\"node=1,{label}=payroll\"}} 1\n");
-            assert_eq!(visible_series(&page, |_, name| name == "payroll"), page);
+            assert_eq!(visible_series(&page, |_, name| name == "payroll"), with_count(&page, 0));
             assert!(!visible_series(&page, |_, _| false).contains("payroll"), "{label}");
         }
     }
