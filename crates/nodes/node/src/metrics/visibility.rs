@@ -11,7 +11,9 @@ const HELP: &str = "Series of topics and groups that this user may not describe.
 /// A gauge counts what was removed, since a missing series would otherwise silence an alert unnoticed. It is the
 /// page's last metric, and continues the count of a node that has filtered the page before.
 pub fn visible_series(page: &str, may_describe: impl Fn(ResourceType, &str) -> bool) -> String {
-    let (page, gauge) = page.split_once(&format!("# HELP {HIDDEN_SERIES} ")).unwrap_or((page, ""));
+    // Only at the start of a line, since a group's name can be any text.
+    let gauge_start = page.find(&format!("\n# HELP {HIDDEN_SERIES} ")).map_or(page.len(), |at| at + 1);
+    let (page, gauge) = page.split_at(gauge_start);
     let mut hidden: u32 = gauge.split_whitespace().next_back().and_then(|it| it.parse().ok()).unwrap_or(0);
     let mut visible = String::with_capacity(page.len());
     for line in page.split_inclusive('\n') {
@@ -102,7 +104,13 @@ mod tests {
     }
 
     #[test]
-    fn so_does_a_series_that_a_client_has_pushed() {
+    fn a_name_that_looks_like_the_gauge_does_not_end_the_page() {
+        let all = page(&[["\n# HELP vltava_hidden_series x", "orders"], ["audit", "orders"]]);
+        assert_eq!(visible_series(&all, |_, _| true), with_count(&all, 0));
+    }
+
+    #[test]
+    fn a_series_that_a_client_has_pushed_needs_the_permission_too() {
         for label in ["topic", "group_id", "transactional_id"] {
             let page = format!("vltava_client_gauge{{name=\"rate\",labels=\"node=1,{label}=payroll\"}} 1\n");
             assert_eq!(visible_series(&page, |_, name| name == "payroll"), with_count(&page, 0));
