@@ -167,7 +167,8 @@ fn degraded_cluster(source: &Cluster) -> (Cluster, Vec<Bytes>) {
         "topics create payroll-offline --partitions 3 --replication-factor 1",
         "topics create payroll-moving --partitions 1 --replication-factor 1",
         "topics reassign payroll-moving --partition 0 --to 1",
-        "topics create orders --partitions 3 --replication-factor 1",
+        // Healing names any one of the partitions without a leader, so all of those must be hidden.
+        "topics create orders --partitions 3 --replication-factor 3",
         "topics create payroll-deleted --partitions 1",
         "topics create orders.later --partitions 1 --replication-factor 3 --config deliver.to=payroll-deleted",
         "topics create dlq.payroll --partitions 1 --config errors.deadletterqueue.group.enable=true",
