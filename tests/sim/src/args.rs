@@ -5,11 +5,12 @@ use crate::search::Search;
 
 pub const HELP: &str = "\
 vltava-sim --seed S [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1] [--zones 0|1]
-           [--mirror 0|1] [--pubsub 0|1] [--varied 0|1] [--short 0|1] [--healing 0|1] [--days N] [--trace]
+           [--mirror 0|1] [--pubsub 0|1] [--varied 0|1] [--short 0|1] [--healing 0|1] [--days N]
+           [--slow 0|1] [--trace]
                                               runs one seed
 vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers 0|1] [--combined 0|1]
            [--zones 0|1] [--mirror 0|1] [--pubsub 0|1] [--varied 0|1] [--short 0|1] [--limit S]
-           [--healing 0|1] [--days N] [--branches 0|1]
+           [--healing 0|1] [--days N] [--slow 0|1] [--branches 0|1]
                                               runs many, each in a process of its own
 
   --seed S      the seed; everything follows from it
@@ -31,6 +32,7 @@ vltava-sim --seeds N [--from S] [--jobs J] [--seconds N] [--queues 0|1] [--tiers
   --healing 0|1 whether the cluster has to repair itself without an operator, under one workload; by
                 default in every eleventh seed, or 0 with any option from --queues to --varied
   --days N      age a cluster by N days, with idle time skipped, instead of the run that the options above select
+  --slow 0|1    whether one node or all are slow for a minute, instead of the run that the options above select (0)
   --trace       print every event
   --seeds N     how many seeds
   --from S      the first of them (1)
@@ -64,6 +66,7 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
         is_healing: None,
         is_short: false,
         days: None,
+        is_slow: false,
         trace: false,
     };
     let mut search =
@@ -124,6 +127,10 @@ pub fn parse(mut args: impl Iterator<Item = String>) -> Result<Command, String> 
             }
             "--days" => {
                 plan.days = Some(number);
+                search.run_args.extend([arg, value]);
+            }
+            "--slow" => {
+                plan.is_slow = number != 0;
                 search.run_args.extend([arg, value]);
             }
             "--branches" => needs_all_branches = Some(number != 0),

@@ -33,6 +33,7 @@ pub const VOLUME_BYTES: u64 = 1 << 30;
 pub struct SyncLatency {
     /// The probability that a sync takes simulated time.
     pub slow_permille: u64,
+    pub slow_min: Millis,
     pub slow_max: Millis,
 }
 
@@ -255,7 +256,7 @@ impl SimDisk {
         if sync_latency.slow_permille == 0 || random.random_range(0..1000) >= sync_latency.slow_permille {
             return;
         }
-        let millis = random.random_range(1..=sync_latency.slow_max.max(1));
+        let millis = random.random_range(sync_latency.slow_min..=sync_latency.slow_max);
         drop(state);
         if let Some(simulator) = simulator()
             && crate::scheduler::is_simulated_thread()

@@ -89,6 +89,8 @@ pub struct Plan {
     pub is_short: bool,
     /// How many days the cluster ages, instead of the usual run.
     pub days: Option<u64>,
+    /// Whether nodes are only slow, instead of the usual run.
+    pub is_slow: bool,
     /// Whether every event is printed.
     pub trace: bool,
 }
@@ -104,6 +106,9 @@ pub struct Outcome {
 pub fn run(mut plan: Plan) -> Outcome {
     if let Some(days) = plan.days {
         return crate::ageing::run(plan.seed, days);
+    }
+    if plan.is_slow {
+        return crate::slowness::run(plan.seed);
     }
     let is_healing = plan.is_healing.unwrap_or(plan.seed % HEALING_SEED_INTERVAL == HEALING_SEED_REMAINDER);
     let healing = is_healing.then(|| healing::enable(plan.seed, plan.is_short));

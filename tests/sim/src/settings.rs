@@ -104,6 +104,16 @@ pub fn set_for_ageing() {
     });
 }
 
+/// The settings of a run with slow nodes. With the limit on open files that other runs have, most writes would wait for several fsyncs.
+pub fn set_for_slowness(has_combined_nodes: bool) {
+    SETTINGS.get_or_init(|| Settings {
+        has_combined_nodes,
+        open_files: 1_000,
+        journal_file_bytes: 64 << 20,
+        ..FIXED
+    });
+}
+
 pub fn is_varied() -> bool {
     SETTINGS.get().is_some()
 }

@@ -55,8 +55,11 @@ impl World {
             net::NetworkOptions { latency_min: step, latency_max: step + random.random_range(0..=10) },
         );
         net::install();
-        let sync_latency =
-            SyncLatency { slow_permille: random.random_range(0..300), slow_max: random.random_range(1..20) };
+        let sync_latency = SyncLatency {
+            slow_permille: random.random_range(0..300),
+            slow_min: 1,
+            slow_max: random.random_range(1..20),
+        };
         let mut machines = Vec::new();
         let mut add = |name: String, role, rack| {
             let id = HostId(machines.len() as u64 + 1);

@@ -1,27 +1,25 @@
 //! The short-lived clients of one visit. Each has a new identity and never returns.
 
-use std::error::Error;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::Instant;
 use vltava_client::{Admin, Client, ClientOptions};
-use vltava_history::event::{Outcome, Retention};
+use vltava_history::event::Outcome;
 use vltava_history::keys::KeyValue;
+use vltava_load::Topic;
 use vltava_load::cluster::Cluster;
 use vltava_load::member::{Member, Protocol};
 use vltava_load::producer::Producer;
 use vltava_load::transactional::{PartitionRecords, TransactionalProducer, Version};
-use vltava_load::{MemoryHistory, Topic};
 use vltava_model::locking::MutexExt;
-use vltava_model::{ErrorCode, NodeId, Offset, PartitionIndex, TopicId};
-use vltava_proto::v1::{
-    NamedPartition, NewTopic, PartitionReassignment, ReassignPartitionsRequest, ReplicaAssignment,
-};
+use vltava_model::{NodeId, Offset};
+use vltava_proto::v1::{NamedPartition, PartitionReassignment, ReassignPartitionsRequest, ReplicaAssignment};
 
 use super::DAY;
 use crate::clock::Millis;
 use crate::programs;
+use crate::topics::{self, Failure};
 
 /// Written at every visit.
 pub const BUSY_TOPIC: &str = "busy";
@@ -47,8 +45,6 @@ const REMEMBERED_VISITS: u64 = 2;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
-
-type Failure = Box<dyn Error + Send + Sync>;
 
 pub struct Visit {
     pub number: u64,
@@ -198,27 +194,6 @@ fn record(key: Option<&str>, value: Option<&str>) -> KeyValue {
     KeyValue { key: key.map(Into::into), value: value.map(Into::into) }
 }
 
-/// Creates a topic unless it exists.
 async fn create(client: &Client, name: &str, configs: &[(&str, String)]) -> Result<Topic, Failure> {
-    let configs = configs.iter().cloned().chain([("file.delete.delay.ms", "1000".to_owned())]);
-    let topic = NewTopic {
-        name: name.to_owned(),
-        partition_count: PARTITIONS,
-        replication_factor: 3,
-        configs: configs.map(|(name, value)| (name.to_owned(), value)).collect(),
-        ..NewTopic::default()
-    };
-    let id = match Admin::new(client.clone()).create_topic(topic).await {
-        Ok(created) => created.topic_id,
-        Err(error) if error.code() == ErrorCode::TopicAlreadyExists => {
-            client.refresh_topic(name).await?.topic_id.clone()
-        }
-        Err(error) => return Err(error.into()),
-    };
-    let id = TopicId::from_slice(&id).ok_or("a topic id is not 16 bytes")?;
-    // The clients name partitions by a history's references, but record nothing in it.
-    let history = MemoryHistory::new(name, 0);
-    let declare =
-        |index| history.recorder.partition(id, name, PartitionIndex::new(index), Retention::Everything);
-    Ok(Topic { name: name.to_owned(), id, partitions: (0..PARTITIONS).map(declare).collect() })
+    topics::create(client, name, PARTITIONS, configs).await
 }

@@ -29,7 +29,7 @@ impl Fault for Slow {
         let machine = context.world.machine(host);
         self.host = Some(host);
         if slow_max <= SLOW_MAX {
-            machine.disk.set_sync_latency(SyncLatency { slow_permille: 900, slow_max });
+            machine.disk.set_sync_latency(SyncLatency { slow_permille: 900, slow_min: 1, slow_max });
             return Some(Injection::one(host, format!("up to {slow_max} ms")));
         }
         let hanging = if slow_max % 2 == 0 { HangingCalls::Syncs } else { HangingCalls::Changes };

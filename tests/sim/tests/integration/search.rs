@@ -59,6 +59,12 @@ fn seeds_without_an_operator_pass() {
 
 #[test]
 #[ignore = "slow; see .ci/test-tiers"]
+fn seeds_with_slow_nodes_pass() {
+    assert_seeds_pass("--slow 1");
+}
+
+#[test]
+#[ignore = "slow; see .ci/test-tiers"]
 fn seeds_that_age_the_cluster_pass() {
     assert_seeds_pass("--days 120");
 }
