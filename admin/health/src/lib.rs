@@ -153,6 +153,11 @@ impl Problem {
     fn unknown(what: &str, error: &ClientError) -> Self {
         let (kind, remedy) = match error.code() {
             code if is_forbidden(code) => (FORBIDDEN, "ask as a user that may describe the cluster"),
+            // gRPC refuses an unknown service without a message.
+            ErrorCode::UnsupportedVersion => {
+                let what = format!("cannot get the state of the {what}: this address does not report it");
+                return Self::new(UNKNOWN, what, "name a broker's GRPC listener in --server");
+            }
             ErrorCode::BrokerNotAvailable => {
                 (UNKNOWN, "resolve the cause in that message, or see the broker's log")
             }
@@ -198,7 +203,6 @@ impl Health {
         expired.extend(brokers::with_expired_certificate(snapshot.conditions()));
         let brokers = value_or_problem(&snapshot.cluster, "brokers", &mut others)
             .map(|cluster| brokers::check(cluster, &expired, snapshot, &mut others));
-        others.extend(snapshot.conditions.as_ref().err().map(|error| Problem::unknown(MACHINES, error)));
         let unreachable = links::unreachable(snapshot);
         others.extend(links::problems(&unreachable));
         others.extend(snapshot.conditions().iter().filter_map(machines::halted_replicas));
@@ -207,6 +211,7 @@ impl Health {
         let out_of_sync_remedy = links::out_of_sync_remedy(snapshot);
         let directories = value_or_problem(&snapshot.disks, "log directories", &mut others)
             .map(|disks| brokers::check_directories(disks, snapshot, &mut others));
+        others.extend(snapshot.conditions.as_ref().err().map(|error| Problem::unknown(MACHINES, error)));
         let partitions = value_or_problem(&snapshot.topics, "partitions", &mut others).map(|topics| {
             partitions::Partitions::of(topics, &snapshot.moves, broker_racks.as_ref(), &unreachable)
         });

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use vltava_client::ClientError;
+use vltava_model::ErrorCode;
 use vltava_proto::v1::BrokerState;
 
 use super::partitions::Partitions;
@@ -33,6 +34,12 @@ pub struct Obstacle {
     /// Whether it may pass by waiting. It does not where the cluster has no replica or controller to spare
     /// even when all nodes run.
     pub passes: bool,
+}
+
+impl Obstacle {
+    fn is_unavoidable_pause(&self) -> bool {
+        !self.passes && self.problem.kind != TOO_MANY_NODES && !self.problem.is_unknown()
+    }
 }
 
 /// The cluster has no such node.
@@ -120,9 +127,8 @@ impl StopCheck {
         }
         // The conditions say which topics are hidden and which brokers are unreachable.
         obstacles.extend(snapshot.conditions.as_ref().err().map(|error| unknown(super::MACHINES, error)));
-        let (mut obstacles, pauses): (Vec<_>, Vec<_>) = obstacles
-            .into_iter()
-            .partition(|it| it.passes || it.problem.kind == TOO_MANY_NODES || pauses == PausePolicy::Refuse);
+        let (pauses, mut obstacles): (Vec<_>, Vec<_>) =
+            obstacles.into_iter().partition(|it| pauses == PausePolicy::Accept && it.is_unavoidable_pause());
         obstacles.extend(snapshot.hidden_topics().map(permanent));
         let node = nodes.first().copied().filter(|_| nodes.len() == 1);
         Self { node, nodes: nodes.clone(), may_stop: obstacles.is_empty(), obstacles, pauses }
@@ -152,10 +158,13 @@ fn permanent(problem: Problem) -> Obstacle {
 }
 
 /// A part of the cluster that could not be examined: it may have an obstacle. Waiting does not help who lacks
-/// the permission to see it.
+/// the permission to see it, or asks a controller.
 fn unknown(what: &str, error: &ClientError) -> Obstacle {
     let problem = Problem::unknown(what, error);
-    Obstacle { passes: problem.kind != super::FORBIDDEN, problem }
+    Obstacle {
+        passes: problem.kind != super::FORBIDDEN && error.code() != ErrorCode::UnsupportedVersion,
+        problem,
+    }
 }
 
 fn quorum_obstacle(quorum: &Quorum, nodes: &BTreeSet<u32>) -> Option<Obstacle> {

@@ -77,11 +77,14 @@ async fn health(args: &HealthArgs, context: &Context) -> CliResult {
     })
     .await?;
     output::print(context.format, &health, table)?;
-    let verdict = match health.is_hidden() {
-        true => "it is not known whether the cluster is healthy",
-        false => "the cluster is not healthy",
-    };
-    end(verdict, health.problems.iter())
+    end(verdict(health.state), health.problems.iter())
+}
+
+fn verdict(state: State) -> &'static str {
+    match state {
+        State::Unknown => "it is not known whether the cluster is healthy",
+        _ => "the cluster is not healthy",
+    }
 }
 
 async fn before_stop(nodes: &BTreeSet<u32>, args: &HealthArgs, context: &Context) -> CliResult {
@@ -236,6 +239,11 @@ mod tests {
             warnings: Vec::new(),
             healing: None,
         }
+    }
+
+    #[test]
+    fn an_unknown_state_is_not_called_unhealthy() {
+        assert!(verdict(State::Unknown).starts_with("it is not known"));
     }
 
     #[test]

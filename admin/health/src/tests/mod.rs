@@ -197,7 +197,9 @@ fn a_node_may_stop_as_long_as_clients_do_not_notice() {
     let secret = |snapshot: &mut ClusterSnapshot| {
         snapshot.topics = Err(ClientError::new(ErrorCode::ClusterAuthorizationFailed, "no"));
     };
-    assert_eq!(stop(1, secret, refused), (FORBIDDEN.into(), false));
+    for pauses in [refused, PausePolicy::Accept] {
+        assert_eq!(stop(1, secret, pauses), (FORBIDDEN.into(), false));
+    }
     assert!(StopCheck::of(&well(), &[4].into(), refused).is_err());
 }
 
@@ -456,4 +458,14 @@ fn no_node_may_stop_while_it_is_unknown_whether_topics_are_hidden() {
     let lost = ClientError::new(ErrorCode::BrokerNotAvailable, "no session");
     let unknown = check(snapshot_with(|it| it.conditions = Err(lost)));
     assert!(!unknown.may_stop && unknown.may_pass());
+}
+
+#[test]
+fn a_controllers_address_is_named_as_the_cause_and_not_waited_for() {
+    let snapshot =
+        snapshot_with(|it| it.conditions = Err(ClientError::new(ErrorCode::UnsupportedVersion, "")));
+    let check = StopCheck::of(&snapshot, &[3].into(), PausePolicy::Accept).unwrap();
+    assert!(!check.may_stop && !check.may_pass());
+    let problem = &check.obstacles[0].problem;
+    assert!(problem.what.contains("this address") && problem.remedy.contains("a broker's"), "{problem:?}");
 }
