@@ -92,7 +92,12 @@ impl Replica {
 
     fn step(&mut self, event: Event) {
         self.effects.clear();
-        self.machine.step(event, Time::new(Duration::ZERO), &mut self.effects);
+        self.machine.step(
+            event,
+            Time::new(Duration::ZERO),
+            &vltava_partition::Paces::default(),
+            &mut self.effects,
+        );
     }
 
     fn token(&mut self) -> RequestToken {

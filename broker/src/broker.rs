@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use vltava_access::ListenerAccess;
@@ -107,7 +108,6 @@ impl Broker {
         let (wants_shutdown, shutdown_requests) = watch::channel(false);
         let (allowed, may_shut_down) = watch::channel(false);
         let control = SessionControl { wants_shutdown: shutdown_requests, may_shut_down: allowed };
-        spawn(Box::pin(session::run(state.clone(), feed, control)));
         spawn(Box::pin(isolation::run(state.clone())));
         spawn(Box::pin(suspects::run(state.clone())));
         spawn(Box::pin(duplicates::run(state.clone())));
@@ -128,6 +128,9 @@ impl Broker {
         }
         spawn(Box::pin(producer_ids::keep_reserve(state.producer_ids.clone())));
         spawn(Box::pin(crate::sampler::run(services.clone())));
+        let control_runtime = state.options.control_runtime.clone().unwrap_or_else(Handle::current);
+        tasks.spawn_on(session::run(state.clone(), feed, control), &control_runtime);
+        tasks.spawn_on(state.pauses.clone().track(), &control_runtime);
         let permanent_tasks = tasks.len();
         let (stopping, stop) = watch::channel(false);
         let grpc = GrpcListeners::new(&services);

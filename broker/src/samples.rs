@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use vltava_broker_core::connections;
+use vltava_broker_core::request_memory::PoolUsage;
 use vltava_broker_core::shard::Shards;
 use vltava_broker_core::shard::handle::ShardHandle;
 use vltava_broker_core::state::BrokerState;
@@ -126,8 +127,38 @@ fn journal_samples(state: &BrokerState) -> Vec<Sample> {
 
 fn memory_samples(state: &BrokerState) -> Vec<Sample> {
     let indexes = state.directories.index_cache();
-    let windows = &state.grpc_windows;
+    let windows = &state.memory.grpc_windows;
+    let pools = state.memory.usage();
+    let by_pool = |name, help, value: &dyn Fn(&PoolUsage) -> f64| {
+        let values = pools.iter().map(|usage| (vec![usage.pool.name.to_owned()], value(usage))).collect();
+        Sample { name, help, value: MetricValue::Gauges { labels: &["pool"], values } }
+    };
+    let produce_window = state.produce_window.usage();
     vec![
+        by_pool("vltava_memory_pool_bytes", "Memory in use.", &|it| it.used_bytes as f64),
+        by_pool("vltava_memory_pool_max_bytes", "The size of the pool.", &|it| {
+            it.pool.bytes(state.options.queued_max_bytes) as f64
+        }),
+        by_pool(
+            "vltava_memory_pool_wait_seconds",
+            "How long the first request has been waiting for memory.",
+            &|it| it.wait.as_secs_f64(),
+        ),
+        Sample::gauge(
+            "vltava_produce_window_bytes",
+            "Admitted records that wait for their acknowledgement.",
+            produce_window.used_bytes as f64,
+        ),
+        Sample::gauge(
+            "vltava_produce_window_max_bytes",
+            "The current size of the produce window.",
+            produce_window.size_bytes as f64,
+        ),
+        Sample::gauge(
+            "vltava_produce_window_wait_seconds",
+            "The longest current wait of a request for its admission.",
+            produce_window.longest_wait.as_secs_f64(),
+        ),
         Sample::gauge("vltava_index_cache_bytes", "Memory of segment indexes.", indexes.used_bytes() as f64),
         Sample::gauge(
             "vltava_index_cache_max_bytes",

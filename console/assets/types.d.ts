@@ -164,7 +164,7 @@ interface Outline {
 interface Count { all: number; healthy: number }
 interface Problem { kind: string; what: string; remedy: string; refuses_requests: boolean }
 interface Health {
-  state: "healthy" | "reduced-redundancy" | "requests-refused" | "unknown";
+  state: "healthy" | "reduced-redundancy" | "slow" | "requests-refused" | "unknown";
   clients: string;
   redundancy: string;
   racks: { summary: string; racks: { name: string; may_fail: boolean | null; reason: string | null }[] } | null;

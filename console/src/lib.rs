@@ -60,7 +60,6 @@ use axum::routing::{get, post};
 pub use changes::ChangePolicy;
 pub use login::Login;
 use origin_check::OriginCheck;
-use runtime::ConsoleRuntime;
 use sessions::BrowserSessions;
 pub use sessions::Connect;
 
@@ -106,7 +105,7 @@ impl Default for Settings {
 
 /// The pages at `/` and `/console/`, and their data below `/api/`.
 pub fn router(options: Options) -> std::io::Result<Router> {
-    let runtime = ConsoleRuntime::start(options.settings.on_thread_start)?;
+    let runtime = runtime::start(options.settings.on_thread_start)?;
     let sessions = Arc::new(BrowserSessions::new(options.connect, options.settings));
     let origin_check = OriginCheck::new(options.hosts, sessions.clone());
     let router = Router::new()

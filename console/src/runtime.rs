@@ -8,42 +8,27 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinSet;
+use vltava_threads::SideRuntime;
 
 const WORKER_THREADS: usize = 2;
 const BLOCKING_THREADS_MAX: usize = 16;
 
-/// `None` only while it is dropped.
-pub struct ConsoleRuntime(Option<Runtime>);
-
-impl ConsoleRuntime {
-    pub fn start(on_thread_start: fn()) -> io::Result<Self> {
-        let runtime = Builder::new_multi_thread()
+pub fn start(on_thread_start: fn()) -> io::Result<SideRuntime> {
+    SideRuntime::start(|builder| {
+        builder
             .worker_threads(WORKER_THREADS)
             .max_blocking_threads(BLOCKING_THREADS_MAX)
             .thread_name("vltava-console")
             .on_thread_start(on_thread_start)
-            .enable_all()
-            .build()?;
-        Ok(Self(Some(runtime)))
-    }
-}
-
-impl Drop for ConsoleRuntime {
-    fn drop(&mut self) {
-        // A plain drop blocks, which is not allowed within the node's runtime.
-        if let Some(runtime) = self.0.take() {
-            runtime.shutdown_background();
-        }
-    }
+    })
 }
 
 /// Handles a request on the console's threads. The work is cancelled when the browser disconnects.
-pub async fn hand_over(State(runtime): State<Arc<ConsoleRuntime>>, request: Request, next: Next) -> Response {
+pub async fn hand_over(State(runtime): State<Arc<SideRuntime>>, request: Request, next: Next) -> Response {
     let mut task = JoinSet::new();
-    if let Some(runtime) = &runtime.0 {
-        task.spawn_on(next.run(request), runtime.handle());
+    if let Some(runtime) = runtime.handle() {
+        task.spawn_on(next.run(request), runtime);
     }
     match task.join_next().await {
         Some(Ok(response)) => response,

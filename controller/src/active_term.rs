@@ -11,13 +11,12 @@ use vltava_metadata::{BrokerState, Image};
 use vltava_model::locking::MutexExt;
 use vltava_model::{BrokerEpoch, NodeId};
 use vltava_proto::v1::BrokerClock;
+use vltava_threads::Pauses;
 
 use crate::clocks::BrokerClocks;
 use crate::healing_exchange::HealingExchange;
 use crate::liveness::{Liveness, SessionId, SessionTimeouts};
-
-/// The most that one tick can advance the session clock.
-const STEP_MAX: Duration = Duration::from_millis(250);
+use crate::pace_exchange::PaceExchange;
 
 /// The listener that every broker has.
 pub(crate) const GRPC: &str = "GRPC";
@@ -26,8 +25,13 @@ pub(crate) const GRPC: &str = "GRPC";
 pub(crate) struct ActiveTerm {
     pub term: u64,
     pub healing: HealingExchange,
+    pub paces: PaceExchange,
     liveness: Mutex<Liveness>,
-    clock: Mutex<SessionClock>,
+    pauses: Pauses,
+    /// The running time of the process when the term began.
+    origin: Duration,
+    /// Since when the writer has been waiting for a commit.
+    committing_since: Mutex<Option<Instant>>,
     started_at: Instant,
     wall_clocks: Mutex<BrokerClocks>,
     /// Notified when a session deadline moves closer.
@@ -36,34 +40,28 @@ pub(crate) struct ActiveTerm {
     addresses: BTreeMap<NodeId, String>,
 }
 
-/// A clock that does not count pauses: a process that was stopped or starved did not read the heartbeats that
-/// arrived meanwhile, and must not fence brokers for that.
-#[derive(Debug)]
-struct SessionClock {
-    elapsed: Duration,
-    last_tick: Instant,
-}
-
 /// `None` while this controller is not active.
 pub(crate) type ActiveTermReceiver = watch::Receiver<Option<Arc<ActiveTerm>>>;
 
 impl ActiveTerm {
     /// Every broker that is not fenced gets a full session timeout to reconnect.
-    pub(crate) fn begin(term: u64, timeouts: SessionTimeouts, image: &Image) -> Self {
+    pub(crate) fn begin(term: u64, timeouts: SessionTimeouts, image: &Image, pauses: Pauses) -> Self {
         let live = || image.brokers().filter(|broker| broker.state != BrokerState::Fenced);
         let addresses = live()
             .filter_map(|broker| Some((broker.node_id, broker.endpoint(GRPC)?.address().to_string())))
             .collect();
         let brokers = live().map(|broker| (broker.node_id, broker.incarnation));
         let liveness = Mutex::new(Liveness::new(timeouts, Duration::ZERO, brokers));
-        let clock = Mutex::new(SessionClock { elapsed: Duration::ZERO, last_tick: Instant::now() });
         let started_at = Instant::now();
         let wall_clocks = Mutex::default();
         Self {
             term,
             healing: HealingExchange::default(),
+            paces: PaceExchange::default(),
             liveness,
-            clock,
+            origin: pauses.running_time(),
+            pauses,
+            committing_since: Mutex::default(),
             started_at,
             wall_clocks,
             deadline_changed: Notify::new(),
@@ -76,30 +74,19 @@ impl ActiveTerm {
         self.addresses.get(&node).map(String::as_str)
     }
 
-    /// The time of the liveness table.
+    /// The time of the liveness table. A paused process has not read the heartbeats that arrived meanwhile, and must not fence
+    /// brokers for that.
     pub(crate) fn now(&self) -> Duration {
-        let clock = self.clock();
-        clock.elapsed + clock.last_tick.elapsed().min(STEP_MAX)
+        self.pauses.running_time() - self.origin
     }
 
-    /// Advances the session clock. Must be called several times within [`STEP_MAX`].
-    pub(crate) fn tick(&self) {
-        let mut clock = self.clock();
-        let now = Instant::now();
-        let passed = now.duration_since(clock.last_tick);
-        if passed > STEP_MAX {
-            tracing::warn!(
-                ?passed,
-                "this process was paused; brokers' sessions are extended by the pause. Check for CPU \
-                 starvation, swapping or a suspended virtual machine"
-            );
-        }
-        clock.elapsed += passed.min(STEP_MAX);
-        clock.last_tick = now;
+    pub(crate) fn set_committing(&self, is_committing: bool) {
+        *self.committing_since.locked() = is_committing.then(Instant::now);
     }
 
-    fn clock(&self) -> MutexGuard<'_, SessionClock> {
-        self.clock.locked()
+    /// How long the commit in progress has taken.
+    pub(crate) fn commit_wait(&self) -> Duration {
+        self.committing_since.locked().map_or(Duration::ZERO, |since| self.pauses.elapsed(since))
     }
 
     pub(crate) fn record_wall_clock(&self, broker: NodeId, wall_clock_ms: i64) {
@@ -157,24 +144,5 @@ impl ActiveTerm {
     /// Hold the lock briefly, and never across an await.
     pub(crate) fn liveness(&self) -> MutexGuard<'_, Liveness> {
         self.liveness.locked()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test(start_paused = true)]
-    async fn a_pause_of_the_process_does_not_count() {
-        let active_term = ActiveTerm::begin(1, SessionTimeouts::default(), &Image::empty());
-        for _ in 0..4 {
-            tokio::time::advance(Duration::from_millis(25)).await;
-            active_term.tick();
-        }
-        assert_eq!(active_term.now(), Duration::from_millis(100));
-        tokio::time::advance(Duration::from_secs(60)).await;
-        assert_eq!(active_term.now(), Duration::from_millis(350));
-        active_term.tick();
-        assert_eq!(active_term.now(), Duration::from_millis(350));
     }
 }

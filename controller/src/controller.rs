@@ -15,6 +15,7 @@ use vltava_model::IncarnationId;
 use vltava_proto::diagnostics::DiagnosticsHook;
 use vltava_raft_store::{OpenedStore, RaftOptions, VoterId, raft_config};
 use vltava_storage::hang_detection::{DiskStatus, HangDetector};
+use vltava_threads::Pauses;
 use vltava_transport::Listener;
 
 use crate::active_term::ActiveTerm;
@@ -29,14 +30,14 @@ use crate::options::{
 };
 use crate::queue::{Job, Queue};
 use crate::raft::addresses::Addresses;
-use crate::raft::elections::{self, LeaderLink};
+use crate::raft::handover::Handover;
 use crate::raft::leadership::{self, LeaderContact, LeaderState, Leadership};
 use crate::raft::local_node::LocalNode;
 use crate::raft::log_repair::SnapshotSources;
 use crate::raft::membership::Members;
 use crate::raft::network::Network;
 use crate::raft::peers::Peers;
-use crate::raft::{Raft, discovery, formation, heartbeats, leader_level, observer};
+use crate::raft::{Raft, discovery, elections, formation, heartbeats, leader_level, observer};
 use crate::services::access::AccessService;
 use crate::services::admin::AdminService;
 use crate::services::controller::ControllerService;
@@ -114,6 +115,8 @@ impl Controller {
             levels: settings.levels,
             published,
             reverts: Arc::default(),
+            pauses: Pauses::default(),
+            log_write_time: opened.log.write_time(),
             duplicate_seen_at: Arc::default(),
         });
         let addresses = Arc::new(Addresses::new(&voters));
@@ -252,6 +255,7 @@ impl Components {
                 members: self.members.clone(),
                 timing: self.timing.clone(),
                 condition,
+                log_write_time: self.local.log_write_time.clone(),
             },
             access: AccessService { queue: self.queue.clone(), published: self.local.published.clone() },
             diagnostics: DiagnosticsService { me: self.local.node(), read: diagnostics },
@@ -270,7 +274,8 @@ impl Components {
         let peers = &self.peers;
         let settings = &self.settings;
         let election_timeout = settings.election_timeout;
-        let (link_sender, link) = watch::channel(LeaderLink::Unknown);
+        let handover = Handover::new(raft, local.pauses.clone(), election_timeout);
+        let heartbeats = heartbeats::run(raft.clone(), settings.heartbeat_interval, handover.silence());
         let mark_used = metadata_directory::before_first_write(self.identity.clone(), self.fatal.clone());
         let writer = Writer {
             raft: raft.clone(),
@@ -286,6 +291,7 @@ impl Components {
             closed_session_grace: settings.closed_session_grace,
             local: local.clone(),
             peers: peers.clone(),
+            handover,
         };
         let fatal = || self.fatal.clone();
         let maintenance = maintenance::run(self.queue.clone(), self.members.clone(), self.timing.clone());
@@ -295,23 +301,23 @@ impl Components {
                 fatal(),
                 track_leadership(
                     raft.clone(),
-                    peers.addresses().clone(),
+                    peers.clone(),
                     self.leader_contact.clone(),
                     election_timeout,
                     leader_state,
                     fatal(),
                 ),
             ),
-            spawn_critical(fatal(), elections::watch_leader(raft.clone(), peers.clone(), link_sender)),
+            spawn_critical(fatal(), local.pauses.clone().track()),
             spawn_critical(
                 fatal(),
-                elections::run(raft.clone(), local.clone(), peers.clone(), election_timeout, link),
+                elections::run(raft.clone(), local.clone(), peers.clone(), election_timeout),
             ),
             spawn_critical(
                 fatal(),
                 formation::form(raft.clone(), local.clone(), peers.clone(), voters, mark_used),
             ),
-            spawn_critical(fatal(), heartbeats::run(raft.clone(), settings.heartbeat_interval)),
+            spawn_critical(fatal(), heartbeats),
             spawn_critical(fatal(), leader_level::check(peers.clone(), self.leader_state.clone(), fatal())),
             spawn_critical(fatal(), writer.run()),
             spawn_critical(fatal(), maintenance),
@@ -369,13 +375,13 @@ fn io_error(what: String) -> impl FnOnce(std::io::Error) -> StartError {
 }
 
 fn config(settings: &ControllerSettings) -> Result<openraft::Config, StartError> {
-    // How long the leader waits for a follower's response. A longer timeout is useless: openraft sends the
+    // How long the leader waits for the response to a heartbeat. A longer timeout is useless: openraft sends the
     // next message only after it, and a leader without a response from its quorum within the election timeout
     // steps down.
     let response_timeout = settings.election_timeout / 2;
     let options = RaftOptions {
         heartbeat: response_timeout,
-        // Only the timeout of vote requests, since openraft's election timer is off.
+        // Unused, since openraft's election timer is off.
         election_min: response_timeout + Duration::from_millis(1),
         // This is openraft's leader lease: no voter votes against a leader that it heard from within it.
         election_max: settings.election_timeout,
@@ -426,8 +432,8 @@ fn spawn_critical(fatal: FatalHook, work: impl Future<Output = ()> + Send + 'sta
     })
 }
 
-/// The longest time that one call to the metadata log's disk may take. A slower disk is fatal: an active
-/// controller would keep sending heartbeats and commit nothing.
+/// The longest time that one call to the metadata log's disk may take. A slower disk is fatal: the
+/// controller would keep answering heartbeats and store nothing.
 const DISK_TIMEOUT: Duration = Duration::from_secs(10);
 
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -448,15 +454,13 @@ async fn watch_failure(mut failure: vltava_raft_store::FailureWatch, fatal: Fata
 
 async fn track_leadership(
     raft: Raft,
-    addresses: Arc<Addresses>,
+    peers: Peers,
     leader_contact: LeaderContact,
     election_timeout: Duration,
     leader_state: watch::Sender<LeaderState>,
     fatal: FatalHook,
 ) {
-    if let Some(why) =
-        leadership::track(raft, addresses, leader_contact, election_timeout, leader_state).await
-    {
+    if let Some(why) = leadership::track(raft, peers, leader_contact, election_timeout, leader_state).await {
         fatal(format!("Raft stopped: {why}"));
     }
 }

@@ -43,6 +43,7 @@ pub mod liveness;
 mod maintenance;
 mod metadata_directory;
 pub mod options;
+mod pace_exchange;
 pub mod placement;
 pub mod queue;
 mod raft;

@@ -25,9 +25,6 @@ const PAUSE_MIN: Duration = Duration::from_millis(25);
 /// The longest pause between two rounds.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// The interval between ticks of the session clock.
-const CLOCK_TICK: Duration = Duration::from_millis(100);
-
 /// The interval and the timeout of probes for brokers that have not reconnected yet.
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -47,7 +44,6 @@ pub(crate) async fn run(queue: Queue, members: Members, timing: Timing) {
                     () = crate::healing::run(&queue, &active_term, &timing) => Ok(()),
                     () = succession::run(&members, &queue, &active_term, &timing) => Ok(()),
                     () = grow_replicas(&queue, &timing) => Ok(()),
-                    () = run_clock(&active_term) => Ok(()),
                     () = probe_expected_brokers(&active_term) => Ok(()),
                     () = correct_addresses(&members) => Ok(()),
                     () = record_evidence(&queue, &members, &active_term, &timing) => Ok(()),
@@ -103,14 +99,6 @@ async fn record_evidence(queue: &Queue, members: &Members, active_term: &ActiveT
         if let Err(error) = recorded.await {
             tracing::info!(%error, "the progress of voters and brokers could not be recorded yet");
         }
-    }
-}
-
-/// Separate from the other work, so that a slow queue does not look like a pause of the process.
-async fn run_clock(active_term: &ActiveTerm) {
-    loop {
-        active_term.tick();
-        vltava_threads::next_tick(CLOCK_TICK).await;
     }
 }
 

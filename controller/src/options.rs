@@ -93,9 +93,8 @@ impl fmt::Debug for ControllerOptions {
 pub struct ControllerSettings {
     /// `controller.quorum.heartbeat.interval.ms`: how often the leader sends heartbeats.
     pub heartbeat_interval: Duration,
-    /// `controller.quorum.election.timeout.ms`: the leader's lease after its last message. After it a voter
-    /// starts an election: at once if the connection to the leader broke, else after another half to whole
-    /// timeout.
+    /// `controller.quorum.election.timeout.ms`: the leader's lease after its last message. After it the leader
+    /// resigns, and the other voters start an election.
     pub election_timeout: Duration,
     /// `controller.quorum.request.timeout.ms`: how long a request waits for its commit before its outcome is
     /// reported as unknown.

@@ -213,7 +213,12 @@ mod tests {
 
     fn active_term() -> Option<Arc<ActiveTerm>> {
         let image = vltava_metadata::Image::empty();
-        Some(Arc::new(ActiveTerm::begin(3, crate::liveness::SessionTimeouts::default(), &image)))
+        Some(Arc::new(ActiveTerm::begin(
+            3,
+            crate::liveness::SessionTimeouts::default(),
+            &image,
+            Default::default(),
+        )))
     }
 
     async fn submit(queue: &Queue) -> Result<CommittedResponse<()>, QueueError> {

@@ -4,6 +4,7 @@
 //! controller. When its stream closes, the broker has a short grace period to reconnect before it is fenced.
 //! Sessions decide nothing: metadata changes go through the queue.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -198,8 +199,16 @@ impl Sessions {
             HeartbeatSender { node, broker_epoch: BrokerEpoch::ZERO, caught_up_at: MetadataOffset::ZERO };
         // From here on, `Drop` tells the liveness table however the session ends.
         let mut session = Session { active_term, id, sender, out: out.clone() };
-        let committed =
-            self.queue.decide(move |view| decide::register_broker::decide(view, &register)).await?;
+        let mut deciding =
+            pin!(self.queue.decide(move |view| decide::register_broker::decide(view, &register)));
+        // A broker sends no heartbeats before the response, which may wait for slow disks.
+        let committed = loop {
+            match timeout(self.timing.session().heartbeat_interval, &mut deciding).await {
+                Ok(committed) => break committed?,
+                Err(_) if out.is_closed() => return Err(SessionEnd::Disconnected),
+                Err(_) => _ = session.active_term.liveness().heartbeat(node, id, session.active_term.now()),
+            }
+        };
         let Registration { broker_epoch, cluster, caught_up_at, .. } = committed.response;
         session.sender = HeartbeatSender { node, broker_epoch, caught_up_at };
         tracing::info!(broker = %node, epoch = %broker_epoch, "a broker is registered");
@@ -281,6 +290,7 @@ impl Sessions {
         let image = self.published.image();
         let reported = heartbeat.unreachable_brokers.iter().copied().map(NodeId::new);
         let unreachable = reported.filter(|other| image.broker(*other).is_some()).collect();
+        session.active_term.paces.record(node, &heartbeat.disks);
         let mut liveness = session.active_term.liveness();
         liveness.reachability.report(node, unreachable);
         if heartbeat.has_all_directories {
@@ -291,35 +301,73 @@ impl Sessions {
         }
     }
 
-    /// Responds to the newest heartbeat only: each repeats the requests of the one before.
+    /// Responds to the newest heartbeat only: each repeats the requests of the one before. The broker hears from this
+    /// controller even while a decision waits for slow disks, and at once when another broker has become slow.
     async fn send_replies(
         &self,
         session: &Session,
         mut newest: watch::Receiver<Option<ReceivedHeartbeat>>,
     ) -> Result<(), SessionEnd> {
+        let mut slowdowns = session.active_term.paces.slowdowns();
         loop {
-            if newest.changed().await.is_err() {
-                return Err(SessionEnd::Disconnected);
+            tokio::select! {
+                changed = newest.changed() => changed.map_err(|_| SessionEnd::Disconnected)?,
+                _ = slowdowns.changed() => {
+                    let timing = newest.borrow().as_ref().map(|(_, timing)| *timing);
+                    if let Some(timing) = timing {
+                        self.send_reply(session, timing, HeartbeatReply::default()).await?;
+                    }
+                    continue;
+                }
             }
             let Some((heartbeat, timing)) = newest.borrow_and_update().clone() else { continue };
-            let has_duplicate = session.active_term.liveness().take_duplicate(session.sender.node);
-            let reply = HeartbeatReply {
-                has_duplicate,
-                heartbeat_interval_ms: millis(timing.heartbeat_interval),
-                session_timeout_ms: millis(timing.session_timeout),
-                heartbeat_sent_ms: heartbeat.sent_ms,
-                voter_addresses: self.members.identities().into_iter().map(|voter| voter.address).collect(),
-                ..self.handle_heartbeat(session, heartbeat).await?
+            let heartbeat_sent_ms = heartbeat.sent_ms;
+            let mut deciding = pin!(self.handle_heartbeat(session, heartbeat));
+            let may_shut_down = loop {
+                match timeout(timing.heartbeat_interval, &mut deciding).await {
+                    Ok(shutdown) => break shutdown? == ShutdownStatus::MayStop,
+                    Err(_) => self.send_reply(session, timing, HeartbeatReply::default()).await?,
+                }
             };
-            self.send(session, controller_message::Message::Heartbeat(reply)).await?;
+            let reply = HeartbeatReply { heartbeat_sent_ms, may_shut_down, ..HeartbeatReply::default() };
+            self.send_reply(session, timing, reply).await?;
         }
+    }
+
+    /// Adds the current state to a reply.
+    async fn send_reply(
+        &self,
+        session: &Session,
+        timing: SessionTiming,
+        reply: HeartbeatReply,
+    ) -> Result<(), SessionEnd> {
+        let HeartbeatSender { node, broker_epoch, .. } = session.sender;
+        let image = self.published.image();
+        let known = image.broker(node).filter(|broker| broker.broker_epoch == broker_epoch);
+        let active_term = &session.active_term;
+        let has_duplicate = active_term.liveness().take_duplicate(node);
+        let now = active_term.now();
+        let reply = HeartbeatReply {
+            state: known.map_or(BrokerState::Fenced, |broker| broker.state).to_proto().into(),
+            high_watermark: image.offset().get(),
+            clocks: session.active_term.wall_clocks_of(&image),
+            paces: active_term
+                .paces
+                .to_proto(|broker| active_term.liveness().connected_process(broker, now).is_some()),
+            has_duplicate,
+            heartbeat_interval_ms: millis(timing.heartbeat_interval),
+            session_timeout_ms: millis(timing.session_timeout),
+            voter_addresses: self.members.identities().into_iter().map(|voter| voter.address).collect(),
+            ..reply
+        };
+        self.send(session, controller_message::Message::Heartbeat(reply)).await
     }
 
     async fn handle_heartbeat(
         &self,
         session: &Session,
         heartbeat: Heartbeat,
-    ) -> Result<HeartbeatReply, SessionEnd> {
+    ) -> Result<ShutdownStatus, SessionEnd> {
         let sender = session.sender;
         let image = self.published.image();
         let known = image.broker(sender.node).filter(|broker| broker.broker_epoch == sender.broker_epoch);
@@ -332,35 +380,24 @@ impl Sessions {
                 && newly_failed.next().is_none()
                 && decide::heartbeat::with_stored_epoch(broker, &heartbeat).is_none()
         });
-        let (state, shutdown) = if is_unchanged {
-            (BrokerState::Active, ShutdownStatus::Pending)
-        } else {
-            let active_term = session.active_term.clone();
-            let decided = self.queue.decide(move |view| {
-                let decision = decide::heartbeat::decide(view, &sender, &heartbeat)?;
-                // Here, because the session may end before the unfencing is committed.
-                if decision.response.state == BrokerState::Active {
-                    active_term.healing.record_presence(sender.node);
-                }
-                Ok(decision)
-            });
-            match decided.await {
-                Ok(decided) => (decided.response.state, decided.response.shutdown),
-                // The broker is alive and retries: a slow queue must not end its session.
-                Err(QueueError::Full | QueueError::OutcomeUnknown) => {
-                    (known.map_or(BrokerState::Fenced, |broker| broker.state), ShutdownStatus::Pending)
-                }
-                Err(error) => return Err(error.into()),
+        if is_unchanged {
+            return Ok(ShutdownStatus::Pending);
+        }
+        let active_term = session.active_term.clone();
+        let decided = self.queue.decide(move |view| {
+            let decision = decide::heartbeat::decide(view, &sender, &heartbeat)?;
+            // Here, because the session may end before the unfencing is committed.
+            if decision.response.state == BrokerState::Active {
+                active_term.healing.record_presence(sender.node);
             }
-        };
-        let image = self.published.image();
-        Ok(HeartbeatReply {
-            state: state.to_proto().into(),
-            may_shut_down: shutdown == ShutdownStatus::MayStop,
-            high_watermark: image.offset().get(),
-            clocks: session.active_term.wall_clocks_of(&image),
-            ..HeartbeatReply::default()
-        })
+            Ok(decision)
+        });
+        match decided.await {
+            Ok(decided) => Ok(decided.response.shutdown),
+            // The broker is alive and retries: a slow queue must not end its session.
+            Err(QueueError::Full | QueueError::OutcomeUnknown) => Ok(ShutdownStatus::Pending),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Pushes records to the broker as they are committed.

@@ -59,6 +59,7 @@ mod tail;
 mod testing;
 mod types;
 mod wal_log;
+mod write_time;
 
 pub use codec::{CodecError, decode_entry, encode_entry};
 pub use config::{RaftOptions, RaftOptionsError, raft_config};
@@ -81,3 +82,4 @@ pub use types::{
     RaftVote, SnapshotMetaRecord, TypeConfig, VoteRecord, VoterId, VoterIdError, VoterNode,
 };
 pub use wal_log::{WalLog, WalOptions};
+pub use write_time::WriteTime;

@@ -28,12 +28,11 @@ pub fn hook(certificates: Certificates, metadata_dir: PathBuf, rack: Option<Stri
         ControllerCondition {
             certificates: certificates.expiries().into_iter().map(expiry).collect(),
             clock_ms: milliseconds(SystemTime::now()),
-            clock_error_ms: 0,
             metadata_dir: path.clone(),
             total_bytes: total,
             free_bytes: free,
             rack: rack.clone(),
-            duplicate_seen_ms_ago: None,
+            ..ControllerCondition::default()
         }
     })
 }

@@ -30,6 +30,7 @@ use vltava_node::watchdog::Watchdog;
 use vltava_proto::diagnostics::DiagnosticsHook;
 use vltava_remote_log::Store;
 use vltava_storage::{FilePool, RealStorage, Storage};
+use vltava_threads::SideRuntime;
 
 use super::console_access::ConsoleAccess;
 use super::disk_metrics::{self, DiskMetrics};
@@ -49,6 +50,8 @@ const CLOSE_BROKER_TIMEOUT: Duration = Duration::from_secs(30);
 const CLOSE_CONTROLLER_TIMEOUT: Duration = Duration::from_secs(20);
 /// The limit for HTTP responses that are being sent.
 const CLOSE_HTTP_TIMEOUT: Duration = Duration::from_secs(2);
+/// With a second thread, heartbeats continue during a long decision.
+const CONTROL_THREADS: usize = 2;
 /// The schema registry may use one in this many of the broker's connections.
 const REGISTRY_CONNECTION_SHARE: usize = 4;
 
@@ -113,6 +116,7 @@ pub struct NodeHandle {
     hand_over_limit: Duration,
     /// Runs until it is dropped.
     _watchdog: Watchdog,
+    _control_runtime: Arc<SideRuntime>,
 }
 
 /// Starts a node. Its ports are bound when this returns; `health()` has its readiness. `descriptors`
@@ -203,8 +207,15 @@ async fn start(
         None => None,
     };
     let files = FilePool::new(RealStorage::shared(), descriptors.files, std::thread::sleep);
+    let control_runtime = Arc::new(SideRuntime::start(|builder| {
+        builder
+            .worker_threads(CONTROL_THREADS)
+            .thread_name("vltava-control")
+            .on_thread_park(vltava_threads::run_idle_hook)
+    })?);
     if let Some((listener, access)) = control {
         let starter = ControllerStarter {
+            runtime: control_runtime.clone(),
             config: config.clone(),
             security: security.clone(),
             access,
@@ -237,7 +248,8 @@ async fn start(
                 &diagnostics,
                 &fatal,
             );
-            let options = BrokerOptions { tiering, unmounted_dirs, ..options };
+            let control_runtime = control_runtime.handle().cloned();
+            let options = BrokerOptions { tiering, unmounted_dirs, control_runtime, ..options };
             let listener = certificates.secure(&ListenerName::Grpc, listener);
             // Reads journals, which blocks.
             let start = tokio::task::spawn_blocking(move || Broker::start(options, listener));
@@ -311,6 +323,7 @@ async fn start(
         schema_registry: registry_server,
         hand_over_limit: config.broker.controlled_shutdown_timeout,
         _watchdog: watchdog,
+        _control_runtime: control_runtime,
     })
 }
 
@@ -362,7 +375,9 @@ async fn renew_controller(starter: ControllerStarter, controller: SharedComponen
 }
 
 /// What every start of a node's controller needs.
+#[derive(Clone)]
 struct ControllerStarter {
+    runtime: Arc<SideRuntime>,
     config: Config,
     security: Arc<Security>,
     access: Arc<Access>,
@@ -373,10 +388,16 @@ struct ControllerStarter {
 
 impl ControllerStarter {
     async fn start(&self, listener: TcpListener) -> Result<ControllerHandle, StartError> {
-        let Self { config, security, access, storage, diagnostics, fatal } = self;
-        let options =
-            options::controller(config, security, access, storage.clone(), listener, diagnostics, fatal)?;
-        Ok(Controller::start(options).await?)
+        let Self { config, security, access, storage, diagnostics, fatal, .. } = self.clone();
+        // A socket is polled by the runtime in which it was registered.
+        let listener = listener.into_std()?;
+        let start = async move {
+            let listener = TcpListener::from_std(listener)?;
+            let options =
+                options::controller(&config, &security, &access, storage, listener, &diagnostics, &fatal)?;
+            Ok(Controller::start(options).await?)
+        };
+        self.runtime.run(start).await
     }
 
     async fn renew(&self, retiring: ControllerHandle) -> Result<ControllerHandle, StartError> {

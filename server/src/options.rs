@@ -150,6 +150,7 @@ pub fn broker(
         connections_max: _,
     } = &config.limits;
     BrokerOptions {
+        control_runtime: None,
         node_id: config.node_id,
         cluster_id: config.cluster_id,
         cluster_id_text: config.cluster_id_text.clone(),

@@ -89,7 +89,7 @@ const GRAPH: &[(&str, &[&str])] = &[
     ("admin/search", &["client", "schemas", "filter", "proto", "model"]),
     ("admin/query", &["filter", "proto", "model"]),
     ("admin/health", &["client", "proto", "model"]),
-    ("console", &["health", "search", "kafka", "schemas", "filter", "client", "proto", "model"]),
+    ("console", &["health", "search", "kafka", "schemas", "filter", "client", "threads", "proto", "model"]),
     (
         "cli/commands",
         &[

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | `quorum` | which controllers can vote |
 //! | `brokers` | which brokers and log directories serve |
+//! | `bottlenecks` | what makes requests wait |
 //! | `clocks` | which clocks are wrong, and which brokers do not trust their time |
 //! | `links` | which brokers are slow, or cannot be reached by others |
 //! | `sign_on` | whether brokers can verify tokens |
@@ -22,6 +23,7 @@
 //! | [`overview`] | what is busy, lags or is running out |
 //! | [`permissions`], [`shell`] | what the user may see; the commands that remedies suggest |
 
+mod bottlenecks;
 mod brokers;
 mod capacity;
 mod clocks;
@@ -114,6 +116,8 @@ pub enum State {
     Healthy,
     /// Clients can work, but fewer nodes may fail than usual.
     ReducedRedundancy,
+    /// Nothing has failed, but requests wait for seconds.
+    Slow,
     /// Some requests are refused.
     RequestsRefused,
     /// No problem is known, but a part of the cluster could not be examined.
@@ -205,6 +209,9 @@ impl Health {
             .map(|cluster| brokers::check(cluster, &expired, snapshot, &mut others));
         let unreachable = links::unreachable(snapshot);
         others.extend(links::problems(&unreachable));
+        others.extend(links::silent_brokers(snapshot, &unreachable));
+        let bottlenecks = bottlenecks::Bottlenecks::of(snapshot);
+        others.extend(bottlenecks.problems);
         others.extend(snapshot.conditions().iter().filter_map(machines::halted_replicas));
         others.extend(snapshot.conditions().iter().flat_map(sign_on::problems));
         let brokers = brokers.map(|it| Count { healthy: it.healthy.saturating_sub(unreachable.len()), ..it });
@@ -251,7 +258,7 @@ impl Health {
             moving_partitions: snapshot.moves.iter().count(),
             log_directories: directories,
             problems,
-            warnings: [warnings::warnings(snapshot), mirrors.warnings].concat(),
+            warnings: [warnings::warnings(snapshot), bottlenecks.warnings, mirrors.warnings].concat(),
             healing: snapshot.healing.clone(),
         }
     }
@@ -282,6 +289,8 @@ impl State {
             Self::RequestsRefused
         } else if problems.iter().all(Problem::is_unknown) {
             Self::Unknown
+        } else if problems.iter().all(|it| it.is_unknown() || bottlenecks::is_bottleneck(it)) {
+            Self::Slow
         } else {
             Self::ReducedRedundancy
         }
@@ -334,6 +343,9 @@ fn clients(
     match (refused.is_empty(), all) {
         (true, _) if problems.iter().any(|problem| problem.kind == links::UNREACHABLE) => {
             "clients can read and write, but transactions, queues and scheduled delivery may stall".to_owned()
+        }
+        (true, _) if problems.iter().any(bottlenecks::is_bottleneck) => {
+            "clients can work, but some requests wait for seconds".to_owned()
         }
         (true, _) if is_partial => "clients can work with the topics that this user may describe".to_owned(),
         (true, _) if read_only > 0 => {

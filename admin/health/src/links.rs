@@ -49,6 +49,18 @@ pub(super) fn problems(unreachable: &Unreachable) -> impl Iterator<Item = Proble
     })
 }
 
+/// The active brokers that did not report their condition, although nobody finds them unreachable yet.
+pub(super) fn silent_brokers(snapshot: &ClusterSnapshot, unreachable: &Unreachable) -> Vec<Problem> {
+    let unavailable = snapshot.unavailable();
+    let is_explained =
+        |id| snapshot.cluster.is_err() || unavailable.contains(&id) || unreachable.contains_key(&id);
+    let problem = |broker: &BrokerCondition| {
+        let what = format!("broker {} does not answer: {}", broker.broker_id, broker.error.as_ref()?.message);
+        Some(Problem::new(crate::UNKNOWN, what, "check whether it runs, and its CPU and network"))
+    };
+    snapshot.conditions().iter().filter(|it| !is_explained(it.broker_id)).filter_map(problem).collect()
+}
+
 /// What to do about running replicas that are out of sync, if they will not simply catch up.
 pub(super) fn out_of_sync_remedy(snapshot: &ClusterSnapshot) -> Option<String> {
     let unreachable: BTreeSet<u32> = unreachable(snapshot).into_keys().collect();

@@ -49,8 +49,6 @@ pub struct RequestWindows {
     pub stream: u32,
     /// A fixed multiple of the stream's window: see [`CONNECTION_WINDOW`].
     pub connection: u32,
-    /// The budget that the windows of all streams share.
-    pub total: u64,
 }
 
 impl RequestWindows {
@@ -58,11 +56,7 @@ impl RequestWindows {
     pub fn within(budget: usize) -> Self {
         let share = u32::try_from(budget / REQUEST_WINDOW_DIVISOR).unwrap_or(u32::MAX);
         let stream = share.clamp(REQUEST_WINDOW_MIN, REQUEST_WINDOW_MAX);
-        Self {
-            stream,
-            connection: stream * (CONNECTION_WINDOW / REQUEST_WINDOW_MIN),
-            total: budget as u64 / 2,
-        }
+        Self { stream, connection: stream * (CONNECTION_WINDOW / REQUEST_WINDOW_MIN) }
     }
 }
 

@@ -6,6 +6,7 @@
 //! | [`admission`] | whether clients are served |
 //! | [`batch_admission`] | whether a producer's batch is appended |
 //! | [`connectivity`], [`links`] | detection of isolation, and of slow or unreachable brokers |
+//! | [`peer_disks`] | the speed and the progress of other brokers' disks |
 //! | [`registration`] | identity and addresses, as registered with the controller |
 //! | [`shard`] | the threads that own partitions |
 //! | [`damage_tracker`], [`halted_replicas`], [`lost_replicas`] | damaged replicas, those that refuse their leader, and those that a new disk lacks |
@@ -23,6 +24,7 @@
 //! | [`shard_calls`] | detection of shards that wait for a hanging disk |
 //! | [`configs`], [`options`], [`metrics`] | effective configs, start options, metrics |
 //! | [`connections`], [`request_memory`] | the limits on client connections and on the memory for their requests |
+//! | [`produce_window`], [`slow_writes`] | backpressure on producers, and whether their records wait for long |
 //! | [`client_metrics`] | the metrics that Kafka's clients push |
 //! | [`channel`], [`wake_set`] | gRPC channels to other brokers, wake-ups of waiting tasks |
 //! | [`recent_map`] | a map that forgets its oldest entries |
@@ -49,7 +51,9 @@ pub mod lost_replicas;
 pub mod metrics;
 pub mod move_queue;
 pub mod options;
+pub mod peer_disks;
 pub mod peers;
+pub mod produce_window;
 pub mod quorum;
 pub mod rate_limiter;
 pub mod recent_map;
@@ -63,6 +67,7 @@ pub mod retry;
 pub mod scrubber;
 pub mod shard;
 pub mod shard_calls;
+pub mod slow_writes;
 pub mod state;
 pub mod supervisor;
 pub mod tier_state;

@@ -14,7 +14,6 @@ use std::sync::Arc;
 
 use vltava_broker_core::channel::MAX_MESSAGE_BYTES;
 use vltava_broker_core::state::BrokerState;
-use vltava_broker_grpc::connection_shares::ConnectionShares;
 use vltava_broker_grpc::listener::client_limit;
 use vltava_broker_grpc::message_memory::WithMessageMemory;
 use vltava_broker_services::feature::BrokerFeature;
@@ -38,7 +37,6 @@ impl BrokerFeature for GatewayFeature {
                 .max_decoding_message_size(client_limit(state))
                 .max_encoding_message_size(MAX_MESSAGE_BYTES),
             state: state.clone(),
-            shares: Arc::new(ConnectionShares::new(state.relay_memory.pool_bytes())),
             message_bytes_max: client_limit(state),
         };
         let queue = QueueServer::new(QueueService::new(state.clone()))
@@ -52,7 +50,7 @@ impl BrokerFeature for GatewayFeature {
         vec![Sample::gauge(
             "vltava_pubsub_memory_bytes",
             "Memory of the records that this broker relays for publishers and subscribers.",
-            self.0.relay_memory.used_bytes() as f64,
+            self.0.memory.relayed_bytes() as f64,
         )]
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::stream::{BoxStream, Stream, StreamExt, poll_fn};
 use prost::Message;
 use tonic::{Response, Status};
-use vltava_broker_core::request_memory::{RequestMemory, ResponsePermit, StreamMemory};
+use vltava_broker_core::request_memory::{ResponseMemory, ResponsePermit, StreamMemory};
 use vltava_broker_core::requests::Caller;
 use vltava_transport::{ResponseGuards, StallHandler, StallVerdict};
 
@@ -18,8 +18,8 @@ const LARGE_MESSAGE_BYTES: usize = 16 << 10;
 const STALL_MAX: Duration = Duration::from_secs(3);
 
 /// The memory for one call of `caller`.
-pub fn memory(budget: &RequestMemory, caller: &Caller) -> StreamMemory {
-    budget.stream(caller.open_connection.as_ref().map(|connection| connection.number))
+pub fn memory(budget: &ResponseMemory, caller: &Caller) -> StreamMemory {
+    budget.stream(caller.connection_number())
 }
 
 /// The response of a unary call. Its service must be wrapped in `WithResponseGuards`.

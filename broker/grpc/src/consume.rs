@@ -159,7 +159,8 @@ async fn run(
             }
         }
         if may_send && (rest.is_some() || !params.position.is_caught_up()) {
-            let mut has_room = |bytes| state.memory.take_for_records(bytes, &mut rest_permit) == bytes;
+            let mut has_room =
+                |bytes| state.memory.responses.take_for_records(bytes, &mut rest_permit) == bytes;
             rest = rest.filter(|rest| has_room(rest.open_bytes()));
             let Ok(slot) = out.reserve().await else { return Ok(None) };
             let permit = tokio::select! {
@@ -201,7 +202,8 @@ async fn run(
         } else if may_send {
             read::count_as_fetched(&params.position, &[]);
         } else if rest_permit.is_none() {
-            let mut has_room = |bytes| state.memory.take_for_records(bytes, &mut rest_permit) == bytes;
+            let mut has_room =
+                |bytes| state.memory.responses.take_for_records(bytes, &mut rest_permit) == bytes;
             rest = rest.filter(|rest| rest.open_bytes() <= RETAINED_BYTES_MAX && has_room(rest.open_bytes()));
         }
         // A client that has closed its side gets what is available now.

@@ -144,7 +144,8 @@ pub async fn fetch(
         read::count_as_fetched(&params.position, &[]);
         vec![Ok(Slice { next: params.position.offset, ..Slice::default() })]
     } else {
-        let granted = budgeted::memory(&state.memory, caller).acquire(reserved_bytes(limits.max_bytes)).await;
+        let granted =
+            budgeted::memory(&state.memory.responses, caller).acquire(reserved_bytes(limits.max_bytes)).await;
         params.position.max_bytes = granted.bytes().min(limits.max_bytes);
         permit = Some(granted);
         let limits = Limits { deadline: Instant::now(), ..limits };

@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use futures_util::future::{Either, Ready, ready};
 use futures_util::stream::{BoxStream, StreamExt, try_unfold};
 use http_body::Frame;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http;
 use tower_service::Service;
-use vltava_broker_core::request_memory::MemoryPermit;
+use vltava_broker_core::request_memory::RequestCharge;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::ErrorCode;
 use vltava_proto::status::status;
@@ -38,7 +39,7 @@ pub struct CompressedBody;
 #[tonic::async_trait]
 pub trait GzipBudget: Send + 'static {
     /// Waits for memory for a large message. A permit that it returns is held while the message is decompressed.
-    async fn reserve(&mut self, bytes: usize) -> Option<MemoryPermit>;
+    async fn reserve(&mut self, bytes: usize) -> Option<RequestCharge>;
 }
 
 /// For calls that carry no records, whose handlers reserve nothing.
@@ -46,8 +47,8 @@ struct SharedBudget(Arc<BrokerState>);
 
 #[tonic::async_trait]
 impl GzipBudget for SharedBudget {
-    async fn reserve(&mut self, bytes: usize) -> Option<MemoryPermit> {
-        Some(self.0.memory.acquire_for_grpc_records(bytes).await)
+    async fn reserve(&mut self, bytes: usize) -> Option<RequestCharge> {
+        Some(self.0.memory.grpc_records.acquire(bytes).await)
     }
 }
 
@@ -60,30 +61,42 @@ pub struct WithGzip<S> {
     pub is_delegated: fn(&str) -> bool,
 }
 
-impl<S: Service<http::Request<Body>>> Service<http::Request<Body>> for WithGzip<S> {
+impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<http::Request<Body>>
+    for WithGzip<S>
+{
     type Response = S::Response;
     type Error = S::Error;
-    type Future = S::Future;
+    type Future = Either<S::Future, Ready<Result<S::Response, S::Error>>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.service.poll_ready(context)
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        if request.headers().get(ENCODING_HEADER).is_none_or(|encoding| encoding.as_bytes() != b"gzip") {
-            return self.service.call(request);
+        match request.headers().get(ENCODING_HEADER).map(http::HeaderValue::as_bytes) {
+            None | Some(b"identity") => return Either::Left(self.service.call(request)),
+            Some(b"gzip") => {}
+            Some(_) => {
+                let mut refusal =
+                    Status::unimplemented("the request's compression is not supported: use gzip, or none")
+                        .into_http();
+                refusal
+                    .headers_mut()
+                    .insert("grpc-accept-encoding", http::HeaderValue::from_static("gzip,identity"));
+                return Either::Right(ready(Ok(refusal)));
+            }
         }
         request.headers_mut().remove(ENCODING_HEADER);
         if (self.is_delegated)(request.uri().path()) {
             request.extensions_mut().insert(CompressedBody);
-            return self.service.call(request);
+            return Either::Left(self.service.call(request));
         }
         let options = GzipOptions {
             budget: Box::new(SharedBudget(self.state.clone())),
             message_bytes_max: vltava_proto::codec::LOG_REQUEST_BYTES,
             is_unary: false,
         };
-        self.service.call(request.map(|body| decompress(body, options)))
+        Either::Left(self.service.call(request.map(|body| decompress(body, options))))
     }
 }
 
@@ -250,7 +263,7 @@ mod tests {
 
     #[tonic::async_trait]
     impl GzipBudget for RecordingBudget {
-        async fn reserve(&mut self, bytes: usize) -> Option<MemoryPermit> {
+        async fn reserve(&mut self, bytes: usize) -> Option<RequestCharge> {
             self.0.lock().unwrap().push(bytes);
             None
         }

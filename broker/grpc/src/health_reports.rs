@@ -209,8 +209,7 @@ fn describe_local(services: &Services) -> BrokerCondition {
     let mut condition = BrokerCondition {
         halted_replicas: named(state, &state.halted.current(&state.image())),
         unknown_replicas: texts(state.directories.unknown().iter().take(REPLICAS_MAX)),
-        duplicate_seen_ms_ago: (state.registration.duplicate_seen_at.borrow())
-            .map(|at| u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX)),
+        duplicate_seen_ms_ago: (state.registration.duplicate_seen_at.borrow()).map(|at| millis(at.elapsed())),
         reverted_directories: texts(reverted_directories),
         reverted_last_copies: reverted.as_ref().map(|it| named(state, &it.last_copies)).unwrap_or_default(),
         registration_refusal: state.controller.refusal().map(|why| why.to_string()),
@@ -241,6 +240,12 @@ fn describe_local(services: &Services) -> BrokerCondition {
             .into_iter()
             .map(follower_latency)
             .collect(),
+        slow_directories: slow_directories(state),
+        exhausted_pools: (state.memory.usage().into_iter().filter(|it| !it.wait.is_zero()))
+            .map(|it| v1::ExhaustedPool { name: it.pool.name.to_owned(), wait_ms: millis(it.wait) })
+            .collect(),
+        admission_wait_ms: millis(state.produce_window.usage().longest_wait),
+        acknowledgement_wait_ms: millis(state.slow_writes.wait(Instant::now())),
         is_leaving_isr: state.image().broker_config(state.node_id).is_leaving_isr,
         compaction_backlog: state.metrics.compaction_backlogs.total().map(|backlog| v1::CompactionBacklog {
             bytes: backlog.bytes,
@@ -260,6 +265,20 @@ fn describe_local(services: &Services) -> BrokerCondition {
         feature.report(&mut condition);
     }
     condition
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn slow_directories(state: &BrokerState) -> Vec<v1::SlowDirectory> {
+    let slow = state.journal_paces().into_iter().filter(|(_, pace)| pace.disk.has_delays());
+    slow.map(|(id, pace)| v1::SlowDirectory {
+        path: state.directories.path(id).display().to_string(),
+        commit_ms: millis(pace.disk.shortest),
+        wait_ms: pace.waiting.map_or(0, millis),
+    })
+    .collect()
 }
 
 fn clock_hold(reason: HoldReason) -> v1::ClockHold {
@@ -283,18 +302,11 @@ fn texts(paths: impl IntoIterator<Item = impl AsRef<Path>>) -> Vec<String> {
 }
 
 fn follower_latency((follower, median): (NodeId, Duration)) -> v1::FollowerLatency {
-    v1::FollowerLatency {
-        broker_id: follower.get(),
-        median_ms: u64::try_from(median.as_millis()).unwrap_or(u64::MAX),
-    }
+    v1::FollowerLatency { broker_id: follower.get(), median_ms: millis(median) }
 }
 
 fn throttled_client(client: ThrottledClient) -> v1::ThrottledClient {
-    v1::ThrottledClient {
-        user: client.user,
-        client_id: client.client_id,
-        wait_ms: u64::try_from(client.wait.as_millis()).unwrap_or(u64::MAX),
-    }
+    v1::ThrottledClient { user: client.user, client_id: client.client_id, wait_ms: millis(client.wait) }
 }
 
 fn filling_directory((path, full_in): (std::path::PathBuf, Duration)) -> FillingDirectory {

@@ -23,7 +23,6 @@ pub mod caller;
 pub mod clients;
 pub mod committed;
 pub mod configs;
-pub mod connection_shares;
 pub mod consume;
 pub mod dead_letters;
 pub mod describe;

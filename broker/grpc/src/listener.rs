@@ -39,7 +39,6 @@ use crate::access::AccessService;
 use crate::activity::ActivityService;
 use crate::admin::AdminService;
 use crate::admission::AdmissionLayer;
-use crate::connection_shares::ConnectionShares;
 use crate::dead_letters::DeadLetterService;
 use crate::detour::DetourService;
 use crate::diagnostics::DiagnosticsService;
@@ -108,7 +107,7 @@ impl GrpcListeners {
         let state = self.state.clone();
         let incoming = listener.incoming(limits).listed_in(&state.open_connections, &access.listener);
         let server = GrpcServer {
-            windows: state.grpc_windows.clone(),
+            windows: state.memory.grpc_windows.clone(),
             connection_window: RequestWindows::within(state.options.queued_max_bytes).connection,
             frame_bytes: FRAME_BYTES,
             keepalive: KEEPALIVE,
@@ -164,9 +163,7 @@ fn add_data_services(routes: &mut GrpcRoutes, services: &Services) {
     let log = LogServer::new(LogService::new(services))
         .max_decoding_message_size(client_limit)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
-    let shares = Arc::new(ConnectionShares::new(state.options.queued_max_bytes));
-    let log =
-        WithMessageMemory { service: log, state: state.clone(), shares, message_bytes_max: client_limit };
+    let log = WithMessageMemory { service: log, state: state.clone(), message_bytes_max: client_limit };
     let groups = ConsumerGroupServer::new(ConsumerGroupService::new(group_coordinators.clone()))
         .max_decoding_message_size(ADMIN_REQUEST_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);

@@ -82,7 +82,7 @@ impl Log for LogService {
         let mut response = Response::new(Box::pin(responses) as Self::ProduceStream);
         let state = self.state.clone();
         response.extensions_mut().insert(StallHandler::new(move |stall| {
-            if stall < PRODUCE_STALL_MAX || !state.memory.is_short_for_grpc_records() {
+            if stall < PRODUCE_STALL_MAX || !state.memory.grpc_records.is_short() {
                 return StallVerdict::Wait;
             }
             tracing::warn!(
@@ -125,7 +125,7 @@ impl Log for LogService {
         request: Request<Streaming<ConsumeRequest>>,
     ) -> Result<Response<Self::ConsumeStream>, Status> {
         let caller = caller_of(&request);
-        let memory = budgeted::memory(&self.state.memory, &caller);
+        let memory = budgeted::memory(&self.state.memory.responses, &caller);
         let responses =
             consume::serve(self.state.clone(), caller, memory.clone(), request.into_inner()).await?;
         Ok(budgeted::stream_with_encoder(memory, ReceiverStream::new(responses), fetch::encode))

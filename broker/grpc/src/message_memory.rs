@@ -1,34 +1,26 @@
-//! Reserves the memory for a large produce request before it is read. A stream that waits for memory then
-//! holds its receive window and one frame, but not a whole request as well.
-//!
-//! A request that arrives slowly gives the memory back, and waits for it again when it is complete. Otherwise
-//! one slow connection could hold all memory with the beginnings of its requests.
+//! Passes the memory and the quota of a produce request from its body, which reserves them as it arrives, to its handler.
 
-use std::future::Future;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use http_body::{Body, Frame};
-use tokio::time::Sleep;
+use tokio::time::{Sleep, sleep};
 use tonic::codec::Codec;
 use tonic::codegen::http;
 use tonic::server::NamedService;
 use tonic::{Request, Status, Streaming};
 use tower_service::Service;
-use vltava_broker_core::request_memory::{MemoryPermit, RequestMemory};
+use vltava_broker_core::request_memory::{OVERDUE_CHECK_INTERVAL, RequestCharge, RequestPool};
 use vltava_broker_core::requests::Caller;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::access::QuotaKey;
 use vltava_proto::codec::SizedCodec;
 use vltava_threads::lock;
-use vltava_transport::{MessageSplitBody, PeerInfo};
+use vltava_transport::MessageSplitBody;
 
-use super::connection_shares::ConnectionShares;
 use super::gzip::{self, CompressedBody, GzipBudget, GzipOptions};
 use super::quotas;
 use super::reauthentication::CredentialsReader;
@@ -40,9 +32,6 @@ const PUBLISH_STREAM: &str = "/vltava.pubsub.v1.PubSub/PublishStream";
 
 /// A message of up to this size is read first, and its handler waits for the memory.
 const SMALL_MESSAGE_BYTES: usize = 32 << 10;
-
-/// How long a message that has not arrived completely keeps its memory.
-const ARRIVAL_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// Whether the requests of a call have [`MessageMemory`].
 pub fn carries_records(path: &str) -> bool {
@@ -56,7 +45,7 @@ pub struct MessageMemory(Arc<Mutex<Reservation>>);
 #[derive(Default)]
 struct Reservation {
     body: Weak<Mutex<LimitedBody>>,
-    permit: Option<MemoryPermit>,
+    permit: Option<RequestCharge>,
     is_quota_applied: bool,
     is_relayed: bool,
 }
@@ -73,18 +62,16 @@ impl MessageMemory {
         carries_records(path).then(|| Self(Arc::new(Mutex::new(reservation))))
     }
 
-    fn budget<'a>(&self, state: &'a BrokerState) -> &'a RequestMemory {
-        if lock(&self.0).is_relayed { &state.relay_memory } else { &state.memory }
+    fn pool<'a>(&self, state: &'a BrokerState) -> &'a RequestPool {
+        if lock(&self.0).is_relayed { &state.memory.relay_records } else { &state.memory.grpc_records }
     }
 
-    /// The permit for the message that was just read, whose records have this size. A small or slow message has none
-    /// yet, and waits for it here.
-    pub async fn take_or_acquire(&self, state: &BrokerState, bytes: usize) -> MemoryPermit {
-        let permit = lock(&self.0).permit.take();
-        match permit {
-            Some(permit) => permit,
-            None => self.budget(state).acquire_for_grpc_records(bytes).await,
-        }
+    /// The charge of the message that was just read, whose records have this size. A small message has none yet, and waits for
+    /// it here.
+    pub async fn take_or_acquire(&self, state: &BrokerState, bytes: usize) -> RequestCharge {
+        let Some(mut charge) = self.take() else { return self.pool(state).acquire(bytes).await };
+        charge.mark_arrived();
+        charge
     }
 
     /// Applies the quota to a unary call, once. A large one does that before it takes memory, so that it holds
@@ -113,12 +100,13 @@ impl MessageMemory {
         }
     }
 
-    fn release(&self) {
-        lock(&self.0).permit = None;
+    fn take(&self) -> Option<RequestCharge> {
+        lock(&self.0).permit.take()
     }
 
-    fn is_reserved(&self) -> bool {
-        lock(&self.0).permit.is_some()
+    /// `None` if the handler has the charge.
+    fn is_overdue(&self, received: usize) -> Option<bool> {
+        lock(&self.0).permit.as_mut().map(|charge| charge.is_overdue(received))
     }
 }
 
@@ -131,13 +119,13 @@ struct DecompressionBudget {
 
 #[tonic::async_trait]
 impl GzipBudget for DecompressionBudget {
-    async fn reserve(&mut self, bytes: usize) -> Option<MemoryPermit> {
+    async fn reserve(&mut self, bytes: usize) -> Option<RequestCharge> {
         // Holders that wait for more could deadlock.
-        self.memory.release();
+        drop(self.memory.take());
         if let Some(caller) = &self.appender {
             self.memory.apply_quota(caller, bytes).await;
         }
-        let permit = self.memory.budget(&self.state).acquire_for_grpc_records(bytes).await;
+        let permit = self.memory.pool(&self.state).acquire(bytes).await;
         lock(&self.memory.0).permit = Some(permit);
         None
     }
@@ -148,7 +136,6 @@ impl GzipBudget for DecompressionBudget {
 pub struct WithMessageMemory<S> {
     pub service: S,
     pub state: Arc<BrokerState>,
-    pub shares: Arc<ConnectionShares>,
     /// The service refuses larger messages without reading them.
     pub message_bytes_max: usize,
 }
@@ -176,7 +163,6 @@ where
         let appender: Option<Caller> = request.extensions().get().filter(|_| is_unary).cloned();
         let is_compressed = request.extensions().get::<CompressedBody>().is_some();
         let credentials_reader = request.extensions_mut().remove::<CredentialsReader>();
-        let client = request.extensions().get().and_then(PeerInfo::address);
         if let Some(memory) = &memory {
             request.extensions_mut().insert(memory.clone());
         }
@@ -184,13 +170,11 @@ where
             let mut body = tonic::body::Body::new(ReservingBody {
                 body: MessageSplitBody::new(body),
                 state: self.state.clone(),
-                shares: self.shares.clone(),
-                client,
                 memory: memory.clone(),
                 // Quotas count the decompressed size.
                 appender: appender.clone().filter(|_| !is_compressed),
                 message_bytes_max: self.message_bytes_max,
-                stage: Stage::Unreserved,
+                message: ArrivingMessage::default(),
             });
             if is_compressed && let Some(memory) = memory.clone() {
                 let budget = Box::new(DecompressionBudget { memory, state: self.state.clone(), appender });
@@ -244,62 +228,82 @@ impl Body for SharedBody {
     }
 }
 
-/// A body that withholds the prefix of a large message until there is memory for the message.
+/// A body that withholds the beginning of a large message until the memory for all of it is reserved, because the decoder
+/// allocates the announced length.
 pub struct ReservingBody {
     body: MessageSplitBody<tonic::body::Body>,
     state: Arc<BrokerState>,
-    shares: Arc<ConnectionShares>,
-    client: Option<SocketAddr>,
     /// `None` for calls that carry no records.
     memory: Option<MessageMemory>,
     /// The caller of a unary call. A stream is throttled between its messages instead.
     appender: Option<Caller>,
     message_bytes_max: usize,
-    stage: Stage,
+    message: ArrivingMessage,
 }
 
-/// Held until a message has arrived.
-struct ArrivalPermits {
-    _of_connection: MemoryPermit,
-    _of_broker: MemoryPermit,
+/// The latest large message.
+#[derive(Default)]
+struct ArrivingMessage {
+    length: usize,
+    withheld: BytesMut,
+    capacity: usize,
+    growing: Option<BoxFuture<'static, RequestCharge>>,
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
 impl ReservingBody {
-    /// Reserves memory for a message that has yet to arrive.
-    fn reserve(&self, memory: MessageMemory, bytes: usize) -> BoxFuture<'static, ArrivalPermits> {
-        let state = self.state.clone();
-        let shares = self.shares.clone();
-        let client = self.client;
-        let appender = self.appender.clone();
-        Box::pin(async move {
-            // A unary call with a second message must not wait for the memory of its first.
-            memory.release();
-            if let Some(caller) = appender {
-                memory.apply_quota(&caller, bytes).await;
-            }
-            let permits = ArrivalPermits {
-                _of_connection: shares.acquire(client, bytes).await,
-                _of_broker: memory.budget(&state).acquire_for_arriving_message(bytes).await,
-            };
-            let permit = memory.budget(&state).acquire_for_grpc_records(bytes).await;
-            lock(&memory.0).permit = Some(permit);
-            permits
-        })
+    fn received(&self) -> usize {
+        self.message.length.saturating_sub(self.body.message_bytes_left())
     }
-}
 
-enum Stage {
-    /// Between messages, or within a small or slow one.
-    Unreserved,
-    Waiting {
-        prefix: Bytes,
-        arriving: BoxFuture<'static, ArrivalPermits>,
-    },
-    /// Lasts until the handler has the permit, which for an Append needs the end of the request.
-    Reserved {
-        arriving: Option<ArrivalPermits>,
-        timer: Pin<Box<Sleep>>,
-    },
+    fn begin(&mut self, memory: MessageMemory, prefix: &[u8], length: usize) {
+        // A unary call with a second message must not wait for the memory of its first.
+        drop(memory.take());
+        let mut charge = memory.pool(&self.state).begin(length, 1);
+        let appender = self.appender.clone();
+        let growing = Box::pin(async move {
+            if let Some(caller) = appender {
+                memory.apply_quota(&caller, length).await;
+            }
+            charge.grow(0).await;
+            charge
+        });
+        self.message = ArrivingMessage {
+            length,
+            withheld: prefix.into(),
+            growing: Some(growing),
+            ..ArrivingMessage::default()
+        };
+    }
+
+    fn withhold(&mut self, memory: &MessageMemory, data: &[u8]) {
+        self.message.withheld.extend_from_slice(data);
+        let received = self.received();
+        if received >= self.message.capacity
+            && let Some(mut charge) = memory.take()
+        {
+            self.message.growing = Some(Box::pin(async move {
+                charge.grow(received).await;
+                charge
+            }));
+        }
+    }
+
+    /// Ready if the message must be given up. This lasts until the handler has the charge, which for a unary call needs the
+    /// end of the request.
+    fn poll_overdue(&mut self, memory: &MessageMemory, context: &mut Context<'_>) -> Poll<Status> {
+        while memory.is_overdue(self.received()) == Some(false) {
+            let timer = self.message.timer.get_or_insert_with(|| Box::pin(sleep(OVERDUE_CHECK_INTERVAL)));
+            ready!(timer.as_mut().poll(context));
+            self.message.timer = None;
+        }
+        match memory.take() {
+            Some(_) => Poll::Ready(Status::unavailable(
+                "the request arrives slowly, while others wait for its memory",
+            )),
+            None => Poll::Pending,
+        }
+    }
 }
 
 impl Body for ReservingBody {
@@ -311,38 +315,38 @@ impl Body for ReservingBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
-        let Some(memory) = &this.memory else { return Pin::new(&mut this.body).poll_frame(context) };
         loop {
-            match &mut this.stage {
-                Stage::Unreserved => {
-                    let is_in_prefix = this.body.message_bytes_left() == 0;
-                    let frame = ready!(Pin::new(&mut this.body).poll_frame(context));
-                    let bytes = this.body.message_bytes_left();
-                    if !is_in_prefix || bytes <= SMALL_MESSAGE_BYTES || bytes > this.message_bytes_max {
-                        return Poll::Ready(frame);
-                    }
-                    let Some(Ok(frame)) = frame else { return Poll::Ready(frame) };
-                    let arriving = this.reserve(memory.clone(), bytes);
-                    this.stage = Stage::Waiting { prefix: frame.into_data().unwrap_or_default(), arriving };
+            if let Some((growing, memory)) = this.message.growing.as_mut().zip(this.memory.as_ref()) {
+                let charge = ready!(growing.as_mut().poll(context));
+                this.message.growing = None;
+                this.message.capacity = charge.capacity();
+                lock(&memory.0).permit = Some(charge);
+                if this.message.capacity == this.message.length {
+                    return Poll::Ready(Some(Ok(Frame::data(
+                        std::mem::take(&mut this.message.withheld).freeze(),
+                    ))));
                 }
-                Stage::Waiting { prefix, arriving } => {
-                    let arriving = Some(ready!(arriving.as_mut().poll(context)));
-                    let prefix = Frame::data(std::mem::take(prefix));
-                    this.stage =
-                        Stage::Reserved { arriving, timer: Box::pin(tokio::time::sleep(ARRIVAL_TIME_MAX)) };
-                    return Poll::Ready(Some(Ok(prefix)));
+            }
+            let is_in_prefix = this.body.message_bytes_left() == 0;
+            let polled = Pin::new(&mut this.body).poll_frame(context);
+            let Some(memory) = this.memory.clone() else { return polled };
+            let Poll::Ready(frame) = polled else {
+                return this.poll_overdue(&memory, context).map(|status| Some(Err(status)));
+            };
+            let length = this.body.message_bytes_left();
+            let is_withheld = !this.message.withheld.is_empty();
+            match frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
+                Some(data) if is_withheld => this.withhold(&memory, data),
+                Some(data)
+                    if is_in_prefix
+                        && (SMALL_MESSAGE_BYTES + 1..=this.message_bytes_max).contains(&length) =>
+                {
+                    this.begin(memory, data, length);
                 }
-                Stage::Reserved { .. } if !memory.is_reserved() => this.stage = Stage::Unreserved,
-                Stage::Reserved { arriving, timer } => {
-                    if let Poll::Ready(frame) = Pin::new(&mut this.body).poll_frame(context) {
-                        if this.body.message_bytes_left() == 0 {
-                            *arriving = None;
-                        }
-                        return Poll::Ready(frame);
-                    }
-                    ready!(timer.as_mut().poll(context));
-                    memory.release();
+                None if is_withheld && !matches!(frame, Some(Err(_))) => {
+                    return Poll::Ready(Some(Err(Status::internal("the request ended within a message"))));
                 }
+                _ => return Poll::Ready(frame),
             }
         }
     }
@@ -351,6 +355,7 @@ impl Body for ReservingBody {
 #[cfg(test)]
 mod tests {
     use std::future::poll_fn;
+    use std::time::Duration;
 
     use vltava_broker_testing as testing;
     use vltava_storage::MemoryStorage;
@@ -376,7 +381,8 @@ mod tests {
     async fn a_stream_keeps_no_large_message_and_continues_with_the_next() {
         let storage = MemoryStorage::new();
         let state = BrokerState::new(testing::options(&storage), Arc::new(testing::open(&storage))).unwrap();
-        let values = [1_u8, 2, 3].map(|byte| Bytes::from(vec![byte; 2 * SMALL_MESSAGE_BYTES]));
+        let values = [(1_u8, 2 * SMALL_MESSAGE_BYTES), (2, 5 << 20), (3, 2 * SMALL_MESSAGE_BYTES)]
+            .map(|(byte, length)| Bytes::from(vec![byte; length]));
         let mut sent: Vec<u8> = Vec::new();
         for value in &values {
             let message = prost::Message::encode_to_vec(value);
@@ -389,11 +395,9 @@ mod tests {
             body: MessageSplitBody::new(tonic::body::Body::new(Stalling(Some(sent.into())))),
             state: Arc::new(state),
             memory: Some(memory.clone()),
-            shares: Arc::new(ConnectionShares::new(1 << 20)),
-            client: None,
             appender: None,
             message_bytes_max: usize::MAX,
-            stage: Stage::Unreserved,
+            message: ArrivingMessage::default(),
         });
         let body = SharedBody::new(LimitedBody { body, message_bytes_max: usize::MAX }, Some(&memory));
         let mut inbound = body.into_messages::<Bytes>();
@@ -404,44 +408,44 @@ mod tests {
             assert!(!received.is_unique(), "the decoder shares the buffer");
             memory.release_buffer(&mut inbound, received.len());
             assert!(received.is_unique());
-            memory.release();
+            assert!(memory.take().is_some());
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stalled_request_returns_its_memory_whether_or_not_its_message_is_complete() {
-        const LENGTH: u32 = 1 << 20;
+    async fn stalled_requests_are_charged_for_what_they_hold_and_give_up_the_reserve() {
+        const LENGTH: u32 = 16 << 20;
         let storage = MemoryStorage::new();
         let state = Arc::new(
             BrokerState::new(testing::options(&storage), Arc::new(testing::open(&storage))).unwrap(),
         );
-        for sent in [10, LENGTH as usize] {
+        let pool = &state.memory.grpc_records;
+        let mut stalled = tokio::task::JoinSet::new();
+        let mut stall = async |sent: usize| {
             let bytes = [&[0][..], &LENGTH.to_be_bytes(), &vec![0; sent]].concat();
-            let memory = MessageMemory::default();
             let mut body = ReservingBody {
                 body: MessageSplitBody::new(tonic::body::Body::new(Stalling(Some(bytes.into())))),
                 state: state.clone(),
-                memory: Some(memory.clone()),
-                shares: Arc::new(ConnectionShares::new(1 << 20)),
-                client: None,
+                memory: Some(MessageMemory::default()),
                 appender: None,
                 message_bytes_max: usize::MAX,
-                stage: Stage::Unreserved,
+                message: ArrivingMessage::default(),
             };
-            let began = tokio::time::Instant::now();
-            poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await.unwrap().unwrap();
-            assert!(memory.is_reserved());
-            let reading =
-                async { while poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await.is_some() {} };
-            let all_memory = async {
-                let _arriving = state.memory.acquire_for_arriving_message(usize::MAX).await;
-                state.memory.acquire_for_grpc_records(usize::MAX).await
-            };
-            tokio::select! {
-                () = reading => panic!("the request has no end"),
-                all = tokio::time::timeout(Duration::from_secs(60), all_memory) => drop(all.expect("the memory is not returned")),
-            }
-            assert!(began.elapsed() >= ARRIVAL_TIME_MAX);
+            stalled.spawn(async move {
+                while let Some(Ok(_)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {}
+            });
+            sleep(Duration::from_millis(1)).await;
+        };
+        for _ in 0..100 {
+            stall(10).await;
         }
+        assert!(pool.used_bytes() < pool.max_bytes() / 2);
+        for sent in [4 << 20, LENGTH as usize] {
+            stall(sent).await;
+        }
+        assert!(pool.max_bytes() - pool.used_bytes() < 6 << 20, "they hold the reserve too");
+        let whole = tokio::time::timeout(Duration::from_secs(3), pool.acquire(6 << 20)).await;
+        assert!(whole.is_ok() && stalled.len() == 102);
+        assert!(stalled.join_next().await.is_some());
     }
 }

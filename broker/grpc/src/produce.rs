@@ -7,7 +7,8 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tonic::{Status, Streaming};
 use vltava_broker_core::batch_admission::{BatchSequence, ClientKind};
-use vltava_broker_core::request_memory::MemoryPermit;
+use vltava_broker_core::produce_window::Admitted;
+use vltava_broker_core::request_memory::RequestCharge;
 use vltava_broker_core::requests::append::{self, Append};
 use vltava_broker_core::requests::membership::{self, Membership};
 use vltava_broker_core::requests::{Caller, Operation, target};
@@ -106,10 +107,12 @@ pub async fn append_once(
     let state = &transactions.state;
     memory.apply_quota(caller, length(request.payload.as_ref())).await;
     await_metadata(state, caller, &request.topic_id, &request.topic, Some(request.partition)).await;
-    let now = Instant::now();
     let sequence = batch_sequence(&request);
     let payload = request.payload.take();
     let _shared_permit = memory.take_or_acquire(state, length(payload.as_ref())).await;
+    let _admitted =
+        state.produce_window.admit(caller.connection_number().unwrap_or(0), length(payload.as_ref())).await;
+    let now = Instant::now();
     let append = match prepare_append(transactions, caller, &request, payload.as_ref()).await {
         Ok(append) => {
             let encoded = |now_ms| encoded(payload, now_ms, append.transaction.is_some());
@@ -125,7 +128,8 @@ pub struct InFlightRequest {
     pending: PendingAppend,
     _stream_permit: OwnedSemaphorePermit,
     /// From the budget that all streams share.
-    _shared_permit: MemoryPermit,
+    _shared_permit: RequestCharge,
+    _admitted: Admitted,
 }
 
 impl InFlightRequest {
@@ -144,6 +148,7 @@ pub async fn stream(
     queue: mpsc::Sender<Result<InFlightRequest, Status>>,
 ) {
     let state = &transactions.state;
+    let connection = caller.connection_number().unwrap_or(0);
     // An abandoned stream can deliver the same batches as its successor.
     let caller = Caller { connection: Caller::next_connection(), ..caller };
     let bytes = Arc::new(Semaphore::new(STREAM_KIB_MAX as usize));
@@ -178,16 +183,22 @@ pub async fn stream(
         let permit = bytes.clone().acquire_many_owned(kib).await.expect("the semaphore is never closed");
         let shared_permit = memory.take_or_acquire(state, length).await;
         await_metadata(state, &caller, &request.topic_id, &request.topic, Some(request.partition)).await;
+        let admitted = state.produce_window.admit(connection, length).await;
         let now = Instant::now();
         let append = match prepare_append(&transactions, &caller, &request, payload.as_ref()).await {
             Ok(append) => {
                 let encoded = |now_ms| encoded(payload, now_ms, append.transaction.is_some());
-                append::begin_with_backpressure(state, &caller, &append, encoded, now).await
+                append::begin_at_once(state, &caller, &append, encoded, now).await
             }
             Err(refusal) => append::refused(refusal),
         };
         let pending = PendingAppend::new(state, &request, append, sequence);
-        slot.send(Ok(InFlightRequest { pending, _stream_permit: permit, _shared_permit: shared_permit }));
+        slot.send(Ok(InFlightRequest {
+            pending,
+            _stream_permit: permit,
+            _shared_permit: shared_permit,
+            _admitted: admitted,
+        }));
         let wait = quotas::record_bytes(&caller, QuotaKey::ProducerByteRate, length);
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;

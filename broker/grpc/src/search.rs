@@ -41,7 +41,8 @@ pub async fn search(
         hits_max: request.max_hits.map_or(usize::MAX, |hits| hits as usize),
         read_bytes_max: quotas::limit_to_burst(caller, READ_BYTES_MAX),
     };
-    let permit = budgeted::memory(&state.memory, caller).acquire(fetch::max_bytes(request.max_bytes)).await;
+    let permit =
+        budgeted::memory(&state.memory.responses, caller).acquire(fetch::max_bytes(request.max_bytes)).await;
     let response = searches.run(state, search, || permit.bytes()).await?;
     quotas::record_bytes(caller, QuotaKey::ConsumerByteRate, response.read_bytes as usize);
     let permit = permit.resized(response.encoded_len());

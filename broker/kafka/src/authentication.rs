@@ -107,12 +107,8 @@ pub async fn authenticate_connection(
     let result = match poll_fn(|context| Poll::Ready(authenticating.as_mut().poll(context))).await {
         Poll::Ready(result) => result,
         Poll::Pending => {
-            let _address_slot = listener_access
-                .access
-                .admit_unauthenticated(host)
-                .ok_or(AuthenticationError::TooManyUnauthenticated)?;
             let mut slot =
-                server.unauthenticated.acquire().ok_or(AuthenticationError::TooManyUnauthenticated)?;
+                server.unauthenticated.acquire(host).ok_or(AuthenticationError::TooManyUnauthenticated)?;
             tokio::select! {
                 result = authenticating => result,
                 () = slot.evicted() => return Err(AuthenticationError::TooManyUnauthenticated),
@@ -318,7 +314,7 @@ async fn step(
         let (response, next) = login::unexpected();
         return (Some(response), next);
     };
-    let step = listener_access.step(exchange, message).await;
+    let step = listener_access.step(host, exchange, message).await;
     match &step {
         ExchangeStep::Continue { .. } => {}
         ExchangeStep::Done { name, .. } => listener_access.audit_login(host, mechanism, Ok(name)),

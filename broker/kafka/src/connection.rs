@@ -2,7 +2,8 @@
 //! request order. The client first passes [`authentication`].
 //!
 //! The number of requests in flight and their memory are limited, per connection and in total
-//! ([`vltava_broker_core::request_memory`]): a client that sends more waits.
+//! ([`vltava_broker_core::request_memory`]), and so are its records ([`vltava_broker_core::produce_window`]): a client that
+//! sends more is not read.
 
 use std::future::poll_fn;
 use std::net::{IpAddr, Ipv4Addr};
@@ -16,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, Sleep};
 use vltava_access::{Caller, ListenerAccess, SessionEnd, TokenGroups};
-use vltava_broker_core::request_memory::{self, MemoryPermit};
+use vltava_broker_core::request_memory::{self, RequestCharge};
 use vltava_broker_core::state::BrokerState;
 use vltava_kafka::{ApiKey, Request};
 use vltava_transport::{Connection, client_log};
@@ -27,7 +28,7 @@ use super::frames::{self, FrameError};
 use super::lazy_timeout::lazy_timeout;
 use super::login::{LoginAction, Reauthentication, RequestRole};
 use super::request::{self, RequestError};
-use super::response_writer::{IN_FLIGHT_MAX, InFlightRequest, write_responses};
+use super::response_writer::{IN_FLIGHT_MAX, InFlightRequest, SharedResources, write_responses};
 use super::server::KafkaServer;
 use super::throttle::Mute;
 use super::{dispatch, known_topics, produce, versions};
@@ -41,6 +42,9 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// A connection's only request needs no shared memory up to this size, in KiB, so that small requests get
 /// through whatever other clients do.
 const SMALL_REQUEST_KIB: usize = 64;
+
+/// The memory per partition for a Produce request's state and response.
+const PARTITION_BYTES: usize = 1024;
 
 /// A small request arrives by one system call, instead of one each for its length, its key and its body. The
 /// body of a larger one bypasses the buffer.
@@ -203,8 +207,8 @@ async fn read_requests(
         muted.await.map_err(|_| RequestError::Muted)?;
         let number = frames::read_key(&mut head, length).await?;
         let key = request::key(number, length)?;
-        let weight = request::memory(key, length);
-        let kib = request_memory::kib(weight);
+        let factor = request::memory_factor(key);
+        let kib = request_memory::kib(length * factor);
         let is_small = kib <= SMALL_REQUEST_KIB && is_idle();
         let permits = u32::try_from(kib.min(CONNECTION_KIB_MAX)).unwrap_or(u32::MAX);
         let connection_permit = connection_memory
@@ -212,11 +216,13 @@ async fn read_requests(
             .acquire_many_owned(permits)
             .await
             .expect("the semaphore is never closed");
-        let mut shared_permits = Vec::new();
-        if !is_small {
-            shared_permits.push(state.memory.acquire(weight).await);
+        let mut charge = (!is_small).then(|| request::memory_pool(&state.memory, key).begin(length, factor));
+        let frame = frames::read_rest_and_prefix(input, number, length, &mut prefix, charge.as_mut()).await?;
+        let mut shared = SharedResources { memory: charge.into_iter().collect(), admitted: None };
+        if key == ApiKey::Produce {
+            shared.admitted =
+                Some(state.produce_window.admit(peer.caller.connection_number().unwrap_or(0), length).await);
         }
-        let frame = frames::read_rest_and_prefix(input, number, length, &mut prefix).await?;
         let (context, request) = request::decode(server, &mut peer.caller, &peer.mute, key, frame)?;
         let (reply, refused) =
             match (peer.reauthentication.classify(key, context.version, Instant::now()), request) {
@@ -235,18 +241,13 @@ async fn read_requests(
                 }
                 (RequestRole::Request, Some(request)) => {
                     if waits_for_other_members(key) {
-                        shared_permits.clear();
+                        shared.memory.clear();
                     }
-                    shared_permits.extend(reserve_response_memory(state, &request)?);
+                    shared.memory.extend(reserve_response_memory(state, &request).await?);
                     (begin(context, request).await, None)
                 }
             };
-        slot.send(InFlightRequest {
-            reply,
-            is_produce: key == ApiKey::Produce,
-            shared_permits,
-            connection_permit,
-        });
+        slot.send(InFlightRequest { reply, is_produce: key == ApiKey::Produce, shared, connection_permit });
         if let Some(cause) = refused {
             return Err(RequestError::ReauthenticationFailed(cause));
         }
@@ -317,17 +318,22 @@ fn waits_for_other_members(key: ApiKey) -> bool {
     matches!(key, ApiKey::JoinGroup | ApiKey::SyncGroup)
 }
 
-/// Reserves memory for the per-partition results of a Produce request with many partitions.
-fn reserve_response_memory(
+/// Waits for memory for the per-partition results of a Produce request with many partitions. It comes from another pool than
+/// the request's, because holders that wait for more of the same could deadlock.
+async fn reserve_response_memory(
     state: &BrokerState,
     request: &Request,
-) -> Result<Option<MemoryPermit>, RequestError> {
+) -> Result<Option<RequestCharge>, RequestError> {
     let Request::Produce(request) = request else { return Ok(None) };
     let partitions: usize = request.topic_data.iter().map(|topic| topic.partition_data.len()).sum();
-    if partitions <= SMALL_REQUEST_KIB {
-        return Ok(None);
+    let bytes = partitions * PARTITION_BYTES;
+    if bytes > state.options.queued_max_bytes {
+        return Err(RequestError::TooManyPartitions(partitions));
     }
-    state.memory.take_for_partitions(partitions).map(Some).ok_or(RequestError::TooManyPartitions(partitions))
+    match bytes <= SMALL_REQUEST_KIB * 1024 {
+        true => Ok(None),
+        false => Ok(Some(state.memory.kafka_results.acquire(bytes).await)),
+    }
 }
 
 /// Starts a request once this broker knows the topics that it names, or has caught up and is sure that they

@@ -1,17 +1,15 @@
-//! Reads request frames from a stream: a four-byte length, then that many bytes. Only a limited buffer is
-//! allocated for bytes that have not arrived.
+//! Reads request frames from a stream: a four-byte length, then that many bytes. The buffer grows as they
+//! arrive, as far as the request's [`RequestCharge`] allows.
 
 use std::io;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::time::Instant;
+use vltava_broker_core::request_memory::{OVERDUE_CHECK_INTERVAL, RequestCharge};
 
 use super::lazy_timeout::lazy_timeout;
-
-/// The most that is allocated before any bytes are received. Growing a buffer copies it, so this covers the clients'
-/// default request size of about 1 MiB. A large request has reserved its memory by then.
-const PREALLOCATION_MAX: usize = 2 << 20;
 
 /// The shortest request: API key, version and correlation id.
 const REQUEST_MIN: usize = 8;
@@ -35,6 +33,8 @@ pub enum FrameError {
     TooShort(usize),
     #[error("a request of {0} bytes that did not arrive in time")]
     Stalled(usize),
+    #[error("a request of {0} bytes that arrives slowly, while others wait for its memory")]
+    HoldsMemory(usize),
     #[error("the client speaks {0} to a plaintext Kafka listener")]
     WrongProtocol(&'static str),
 }
@@ -82,26 +82,27 @@ pub async fn read_key(stream: &mut (impl AsyncRead + Unpin), length: usize) -> R
     Ok(key.map_err(|_| FrameError::Stalled(length))??)
 }
 
-/// Reads the rest of a request after its API key, and returns the whole frame. Fails if the stream ends early
+/// Reads the rest of a short request after its API key, and returns the whole frame. Fails if the stream ends early
 /// or is too slow.
 pub async fn read_rest(
     stream: &mut (impl AsyncRead + Unpin),
     key: i16,
     length: usize,
 ) -> Result<Bytes, FrameError> {
-    Ok(read_in_time(stream, key, length, 0).await?.freeze())
+    Ok(read_body(stream, key, length, 0, None).await?.freeze())
 }
 
 /// Like [`read_rest`], but also takes as much of the next request's length and key as has arrived, and replaces
 /// `prefix` with it. This saves a system call: either the next body can be read at once, or the short read
-/// tells the runtime that the socket is empty.
+/// tells the runtime that the socket is empty. Only a short request may come without a `charge`.
 pub async fn read_rest_and_prefix(
     stream: &mut (impl AsyncRead + Unpin),
     key: i16,
     length: usize,
     prefix: &mut Vec<u8>,
+    charge: Option<&mut RequestCharge>,
 ) -> Result<Bytes, FrameError> {
-    let mut body = read_in_time(stream, key, length, PREFIX_BYTES).await?;
+    let mut body = read_body(stream, key, length, PREFIX_BYTES, charge).await?;
     // A copy, because a batch in a shared buffer could not get its offset in place.
     prefix.clear();
     prefix.extend_from_slice(&body[length..]);
@@ -110,34 +111,51 @@ pub async fn read_rest_and_prefix(
 }
 
 /// Reads a frame, and up to `extra` bytes after it without waiting for them.
-async fn read_in_time(
-    stream: &mut (impl AsyncRead + Unpin),
-    key: i16,
-    length: usize,
-    extra: usize,
-) -> Result<BytesMut, FrameError> {
-    let timeout = STALL_TIMEOUT + Duration::from_secs(length as u64 / BYTES_PER_SECOND_MIN);
-    let arrived = lazy_timeout(timeout, read_body(stream, key, length, extra)).await;
-    arrived.map_err(|_| FrameError::Stalled(length))?
-}
-
 async fn read_body(
     stream: &mut (impl AsyncRead + Unpin),
     key: i16,
     length: usize,
     extra: usize,
+    mut charge: Option<&mut RequestCharge>,
 ) -> Result<BytesMut, FrameError> {
-    let mut body = BytesMut::with_capacity((length + extra).min(PREALLOCATION_MAX));
-    body.put_i16(key);
+    let mut body = BytesMut::new();
+    let mut capacity = 0;
+    let mut time_left = STALL_TIMEOUT + Duration::from_secs(length as u64 / BYTES_PER_SECOND_MIN);
+    let mut silence = Duration::ZERO;
     while body.len() < length {
-        if body.len() == body.capacity() {
-            body.reserve((length - body.len()).min(body.len().max(PREALLOCATION_MAX)));
+        if body.len() >= capacity {
+            capacity = length;
+            if let Some(charge) = &mut charge {
+                charge.grow(body.len()).await;
+                capacity = charge.capacity();
+            }
+            body.reserve(capacity + extra - body.len());
+            if body.is_empty() {
+                body.put_i16(key);
+            }
         }
-        let left = (length + extra - body.len()) as u64;
-        let more = lazy_timeout(STALL_TIMEOUT, (&mut *stream).take(left).read_buf(&mut body)).await;
-        if more.map_err(|_| FrameError::Stalled(length))?? == 0 {
-            return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
+        let left = (capacity + extra - body.len()) as u64;
+        let began = Instant::now();
+        match lazy_timeout(OVERDUE_CHECK_INTERVAL, (&mut *stream).take(left).read_buf(&mut body)).await {
+            Ok(Ok(0)) => return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into()),
+            Ok(Ok(_)) if body.len() >= length => break,
+            Ok(read) => silence = read.map(|_| Duration::ZERO)?,
+            Err(_) => silence += OVERDUE_CHECK_INTERVAL,
         }
+        time_left = time_left.saturating_sub(began.elapsed());
+        if silence >= STALL_TIMEOUT || time_left.is_zero() {
+            return Err(FrameError::Stalled(length));
+        }
+        if charge.as_mut().is_some_and(|charge| charge.is_overdue(body.len())) {
+            return Err(FrameError::HoldsMemory(length));
+        }
+    }
+    if let Some(charge) = charge {
+        // The bytes beyond the last capacity may have completed the request.
+        if !charge.is_whole() {
+            charge.grow(length).await;
+        }
+        charge.mark_arrived();
     }
     Ok(body)
 }
@@ -145,6 +163,7 @@ async fn read_body(
 #[cfg(test)]
 mod tests {
     use tokio::io::AsyncWriteExt;
+    use vltava_broker_core::request_memory::RequestPool;
 
     use super::*;
 
@@ -171,7 +190,7 @@ mod tests {
             let key = read_key(&mut stream, length).await?;
             read_rest(&mut stream, key, length).await
         }
-        let long = vec![7; 3 * PREALLOCATION_MAX + 1];
+        let long = vec![7; 1_000];
         assert_eq!(whole(&long, long.len()).await.unwrap(), long);
         assert!(matches!(whole(&long, long.len() + 1).await, Err(FrameError::Io(_))));
         assert_eq!(whole(b"abcdefghi", 8).await.unwrap(), b"abcdefgh"[..]);
@@ -181,8 +200,31 @@ mod tests {
     #[tokio::test]
     async fn a_request_of_the_clients_default_size_gets_one_exact_buffer() {
         let length = (1 << 20) + 100;
-        let body = read_body(&mut tokio::io::repeat(7), 0, length, PREFIX_BYTES).await.unwrap();
+        let mut charge = RequestPool::new(64 << 20).begin(length, 1);
+        let body =
+            read_body(&mut tokio::io::repeat(7), 0, length, PREFIX_BYTES, Some(&mut charge)).await.unwrap();
         assert_eq!(body.capacity(), length + PREFIX_BYTES);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn truncated_requests_that_fill_the_pool_and_its_reserve_delay_a_whole_one_briefly() {
+        const LENGTH: usize = 3 << 20;
+        let pool = RequestPool::new(4 << 20);
+        let mut truncated = tokio::task::JoinSet::new();
+        while pool.longest_wait().is_zero() {
+            let mut charge = pool.begin(LENGTH, 1);
+            truncated.spawn(async move {
+                let (silent, _client) = tokio::io::duplex(1);
+                let mut stream = tokio::io::repeat(7).take(100_000).chain(silent);
+                read_body(&mut stream, 0, LENGTH, 0, Some(&mut charge)).await
+            });
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        let began = Instant::now();
+        let sent = Vec::from_iter((0..LENGTH).map(|at| (at % 251) as u8));
+        let body = read_body(&mut &sent[2..], 1, LENGTH, 0, Some(&mut pool.begin(LENGTH, 1))).await.unwrap();
+        assert!(body == sent && began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+        assert!(matches!(truncated.join_next().await, Some(Ok(Err(FrameError::HoldsMemory(LENGTH))))));
     }
 
     #[tokio::test(start_paused = true)]
@@ -203,7 +245,7 @@ mod tests {
                 let mut head = AsyncReadExt::chain(prefix.as_slice(), &mut stream);
                 let length = read_length(&mut head, 100).await.unwrap().unwrap();
                 let key = read_key(&mut head, length).await.unwrap();
-                let frame = read_rest_and_prefix(&mut stream, key, length, &mut prefix).await.unwrap();
+                let frame = read_rest_and_prefix(&mut stream, key, length, &mut prefix, None).await.unwrap();
                 assert_eq!(frame, expected, "cut at {cut}");
                 if cut == 0 && length == 8 {
                     assert_eq!(prefix.len(), PREFIX_BYTES);

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
 use vltava_access::Caller;
+use vltava_broker_core::request_memory::{BrokerMemory, RequestPool};
 use vltava_kafka::{ApiKey, DecodeError, Request, decode_header};
 
 use super::context::Context;
@@ -19,6 +20,9 @@ const NON_PRODUCE_BYTES_MAX: usize = 4 << 20;
 /// two-byte name becomes a string and an error message.
 const DECODED_SIZE_FACTOR: usize = 64;
 
+/// What a Fetch keeps of that while it waits for records. The rest is needed only while a worker runs it.
+const WAITING_FETCH_FACTOR: usize = 8;
+
 /// Why a request gets no response, and its connection is closed.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
@@ -33,7 +37,7 @@ pub enum RequestError {
         "{name} of {length} bytes exceeds the limit of {NON_PRODUCE_BYTES_MAX} bytes for requests other than Produce"
     )]
     TooLong { name: &'static str, length: usize },
-    #[error("not enough request memory is free for a request with {0} partitions")]
+    #[error("a request with {0} partitions exceeds queued.max.request.bytes")]
     TooManyPartitions(usize),
     #[error("this broker is cut off from the cluster")]
     Isolated,
@@ -93,9 +97,21 @@ pub fn decode(
     Ok((context, Some(request)))
 }
 
-/// The most memory that a request of this length takes, in bytes; records are not copied.
-pub fn memory(key: ApiKey, length: usize) -> usize {
-    if has_opaque_payload(key) { length } else { length * DECODED_SIZE_FACTOR }
+/// How many times its length a request takes in memory; records are not copied.
+pub fn memory_factor(key: ApiKey) -> usize {
+    match key {
+        ApiKey::Fetch => WAITING_FETCH_FACTOR,
+        _ if has_opaque_payload(key) => 1,
+        _ => DECODED_SIZE_FACTOR,
+    }
+}
+
+pub fn memory_pool(memory: &BrokerMemory, key: ApiKey) -> &RequestPool {
+    match key {
+        ApiKey::Produce => &memory.kafka_records,
+        ApiKey::Fetch | ApiKey::ShareFetch => &memory.kafka_fetches,
+        _ => &memory.kafka_requests,
+    }
 }
 
 /// Whether most of the request is a payload that decoding does not copy, and whose size the handler checks.

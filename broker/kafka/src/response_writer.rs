@@ -12,7 +12,8 @@ use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc::error::TryRecvError;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 use tokio::time::Instant;
-use vltava_broker_core::request_memory::MemoryPermit;
+use vltava_broker_core::produce_window::Admitted;
+use vltava_broker_core::request_memory::RequestCharge;
 use vltava_broker_core::requests::read::YIELD_BYTES;
 use vltava_commitlog::log::ReadError;
 
@@ -26,13 +27,19 @@ pub(crate) const IN_FLIGHT_MAX: usize = 64;
 /// How long a streamed response keeps deleted segments readable. A paused consumer must not keep a disk full.
 const PIN_TIME: Duration = Duration::from_secs(3);
 
+/// What a request holds of the resources that all clients share, until its response is ready.
+#[derive(Default)]
+pub(crate) struct SharedResources {
+    pub memory: Vec<RequestCharge>,
+    pub admitted: Option<Admitted>,
+}
+
 /// A request that has started, with its memory permits.
 pub(crate) struct InFlightRequest {
     pub reply: PendingReply,
     /// A Produce request is already running, so its reply may be polled before earlier responses are sent.
     pub is_produce: bool,
-    /// Memory permits shared by all clients, released when the response is ready.
-    pub shared_permits: Vec<MemoryPermit>,
+    pub shared: SharedResources,
     /// The connection's own permit, released when the response is sent.
     pub connection_permit: OwnedSemaphorePermit,
 }
@@ -49,12 +56,11 @@ pub(crate) async fn write_responses(
         if next.is_none() {
             next = next_request(&mut in_flight).await;
         }
-        let Some(InFlightRequest { reply, shared_permits, connection_permit: _held, .. }) = next.take()
-        else {
+        let Some(InFlightRequest { reply, shared, connection_permit: _held, .. }) = next.take() else {
             break;
         };
         let reply = reply.await;
-        drop(shared_permits);
+        drop(shared);
         let (mut parts, _permit) = match reply {
             Reply::Send(pieces, permit) => (BufferChain::from(pieces.into_vec()), permit),
             Reply::Stream(parts, _permit) => match stream(&mut output, parts, idle_max).await {
@@ -264,7 +270,7 @@ mod tests {
         InFlightRequest {
             reply: Box::pin(reply),
             is_produce: true,
-            shared_permits: Vec::new(),
+            shared: SharedResources::default(),
             connection_permit,
         }
     }

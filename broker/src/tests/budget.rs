@@ -5,6 +5,7 @@ use std::task::{Context, Poll};
 
 use http_body::Frame;
 use prost::Message;
+use vltava_broker_core::request_memory::{RequestCharge, RequestPool};
 use vltava_proto::v1::*;
 
 use super::*;
@@ -17,6 +18,12 @@ fn large_request() -> ProduceRequest {
     let record = Record { value: Some(vec![7; BYTES].into()), ..Default::default() };
     let records = produce_request::Payload::Records([record].into_iter().collect());
     ProduceRequest { topic: ORDERS.into(), payload: Some(records), ..Default::default() }
+}
+
+/// Takes the reserve, and all but `bytes` of the rest.
+async fn leave_free(pool: &RequestPool, bytes: usize) -> [RequestCharge; 2] {
+    let reserve = pool.acquire(pool.max_bytes()).await;
+    [reserve, pool.acquire(pool.max_bytes() - pool.used_bytes() - bytes - 1).await]
 }
 
 async fn write_backlog(broker: &Broker) {
@@ -70,12 +77,11 @@ async fn a_compressed_request_waits_for_the_memory_of_its_real_size() {
         let metadata = MetadataRequest { topics: vec![ORDERS.into()], ..Default::default() }.encode_to_vec();
         let request = large_request().encode_to_vec();
         for method in ["Log/Append", "Log/Produce"] {
-            let pool_bytes = broker.state.memory.pool_bytes();
-            let most_memory = broker.state.memory.acquire_for_grpc_records(pool_bytes - BYTES / 2).await;
+            let pool = &broker.state.memory.grpc_records;
+            let most_memory = leave_free(pool, BYTES / 2).await;
             let before = broker.effects();
             let watching = async {
-                // A waiter takes whatever is free.
-                while broker.state.memory.used_bytes() < pool_bytes {
+                while pool.longest_wait().is_zero() {
                     tokio::task::yield_now().await;
                 }
                 let response = call_with_gzip(&broker, "Log/Metadata", &metadata).await.unwrap();
@@ -129,7 +135,7 @@ async fn unread_responses_share_a_budget_and_release_it() {
     with_timeout(async {
         let broker = Broker::start(AccessSettings::default()).await;
         write_backlog(&broker).await;
-        let available = || broker.state.memory.take_for_records(usize::MAX, &mut None);
+        let available = || broker.state.memory.responses.take_for_records(usize::MAX, &mut None);
         let all = available();
         for format in [RecordFormat::Batches, RecordFormat::Plain] {
             let max_bytes = 16 << 20;
@@ -168,7 +174,7 @@ async fn a_large_request_is_not_read_before_there_is_memory_for_it() {
             let received = || -> u64 {
                 broker.state.open_connections.all().iter().map(|open| open.received_bytes()).sum()
             };
-            let all_memory = broker.state.memory.acquire_for_grpc_records(usize::MAX).await;
+            let all_memory = leave_free(&broker.state.memory.grpc_records, 0).await;
             let before = received();
             let producing = async {
                 let mut responses =

@@ -265,8 +265,8 @@ async fn a_stalled_subscriber_returns_its_memory_and_then_continues_without_a_ga
         for offset in 0..3 {
             assert_eq!(subscription.next().await, Ok(vec![offset]));
         }
-        assert!(broker.state.relay_memory.used_bytes() > 0);
-        while broker.state.relay_memory.used_bytes() > 0 {
+        assert!(broker.state.memory.relayed_bytes() > 0);
+        while broker.state.memory.relayed_bytes() > 0 {
             let heartbeat = subscription.responses.message().await.unwrap().unwrap();
             assert_eq!(heartbeat.records, []);
         }

@@ -65,6 +65,7 @@ pub fn open_in(storage: &MemoryStorage, paths: &[&str]) -> Directories {
 
 pub fn options(storage: &MemoryStorage) -> BrokerOptions {
     BrokerOptions {
+        control_runtime: None,
         node_id: ME,
         cluster_id: None,
         cluster_id_text: None,

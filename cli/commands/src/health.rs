@@ -157,6 +157,7 @@ fn table(health: &Health) -> String {
             "The cluster is NOT healthy: a mirror needs attention.\n"
         }
         State::ReducedRedundancy => "The cluster is NOT healthy: redundancy is reduced.\n",
+        State::Slow => "The cluster is NOT healthy: it is slow.\n",
         State::RequestsRefused => "The cluster is NOT healthy: requests are refused.\n",
         State::Unknown if health.is_hidden() => "This user may not see whether the cluster is healthy.\n",
         State::Unknown => "It is not known whether the cluster is healthy.\n",

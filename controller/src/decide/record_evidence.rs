@@ -13,7 +13,7 @@ use super::View;
 use crate::liveness::Liveness;
 use crate::raft::reverts::stored_index;
 
-/// The record with which a controller must begin when it becomes active.
+/// The record with which a controller must begin when it first becomes active in a term.
 pub(crate) fn activation(view: &View) -> MetadataRecord {
     let record = ActivationRecord { id: view.random().random(), metadata_offset: view.image.offset().get() };
     record::activation(record)

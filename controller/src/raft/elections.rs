@@ -1,66 +1,65 @@
 //! Decides when this controller starts an election.
 //!
-//! openraft's own timer is off. A voter becomes a candidate when the leader's lease has expired (the election
-//! timeout since its last message: no voter votes against a leader before that), plus another half to whole
-//! timeout. It skips the second part if the connection to the leader broke and can't be made again, since the
-//! leader's process is then gone. First it runs a pre-vote: it asks the others whether they hear a leader,
-//! and where their logs end. So an isolated voter can't raise the term and depose the leader when it returns,
-//! and a voter whose log is behind does not take votes, its own included, from one that can be elected.
+//! openraft's own timer is off. A voter becomes a candidate when the leader's lease has expired, which is when that leader
+//! resigns: after the election timeout without a message. Voters take turns, so that votes are not split. First a voter runs
+//! a pre-vote: it asks the others whether they hear a leader, and where their logs end. So an isolated voter can't raise the
+//! term and depose the leader when it returns, and a voter whose log is behind does not take votes, its own included, from
+//! one that can be elected.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use openraft::ServerState;
 use openraft::rt::WatchReceiver;
-use openraft::{Instant as _, ServerState};
-use rand::RngExt;
-use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
-use tonic_health::pb::HealthCheckRequest;
-use tonic_health::pb::health_client::HealthClient;
+use tokio::time::{Instant, sleep};
 use vltava_proto::v1::IdentifyResponse;
 use vltava_raft_store::{Position, VoterId};
-use vltava_transport::Dialer;
 
+use super::leadership::silence_since;
 use super::local_node::LocalNode;
 use super::peers::Peers;
-use super::{Metrics, Raft, last_log, network, reverts};
-
-const RECONNECT_INTERVAL: Duration = Duration::from_millis(100);
+use super::{Metrics, Raft, last_log, reverts};
 
 /// For this many election timeouts, a controller that has seen no leader since its start leaves the election to any
 /// voter with a longer log. If its own disk was reverted, it could otherwise win with the vote of an outdated peer.
 const COLD_START_TIMEOUTS: u32 = 5;
 
-/// The state of the connection to the leader.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum LeaderLink {
-    Unknown,
-    /// Connected to the leader of this term.
-    Up(u64),
-    /// The connection broke or could not be made: the process of this term's leader is gone.
-    Down(u64),
+/// What decides when it is a voter's turn.
+#[derive(Clone, Copy, Debug)]
+struct Turn {
+    election_timeout: Duration,
+    /// Whether its vote is for a leader, and not for a candidate.
+    has_leader: bool,
+    /// How many voters have their turn before it.
+    rank: u32,
+    round_trip: Duration,
+    write_time: Duration,
+}
+
+impl Turn {
+    /// How long after the last change of its vote it may start an election.
+    fn delay(&self) -> Duration {
+        // A candidate stores its vote, perhaps after another write. A voter that gets its request checks its address.
+        let request = 2 * self.write_time + 3 * self.round_trip;
+        let first =
+            if self.has_leader { self.election_timeout } else { self.election_timeout / 2 + 2 * request };
+        first + (self.election_timeout / 10 + request) * self.rank
+    }
 }
 
 /// Starts elections when they are due, until Raft stops.
-pub(crate) async fn run(
-    raft: Raft,
-    local: Arc<LocalNode>,
-    peers: Peers,
-    election_timeout: Duration,
-    mut link: watch::Receiver<LeaderLink>,
-) {
+pub(crate) async fn run(raft: Raft, local: Arc<LocalNode>, peers: Peers, election_timeout: Duration) {
     let step = (election_timeout / 40).max(Duration::from_millis(5));
     // Other events, such as another voter's candidacy, are noticed after at most this time. No election is
     // due sooner after such an event.
     let step_max = (election_timeout / 2).max(step);
-    let mut jitter = random_jitter(election_timeout);
     let mut pause = step;
-    let cold_start_end = tokio::time::Instant::now() + election_timeout * COLD_START_TIMEOUTS;
+    let cold_start_end = Instant::now() + election_timeout * COLD_START_TIMEOUTS;
     let mut vote_at_start = None;
     loop {
-        wait_for_link_change(pause, &mut link).await;
+        sleep(pause).await;
         pause = step;
         let seen = raft.metrics().borrow_watched().clone();
         if seen.running_state.is_err() {
@@ -75,30 +74,39 @@ pub(crate) async fn run(
             pause = step_max;
             continue;
         }
-        let Ok((vote_modified_at, is_vote_committed)) =
+        let Ok((vote_modified_at, has_leader)) =
             raft.with_raft_state(|state| (state.vote_last_modified(), state.vote_ref().is_committed())).await
         else {
             return;
         };
         // Every message of a leader renews the vote.
         let is_cold_start = *vote_at_start.get_or_insert(vote_modified_at) == vote_modified_at
-            && tokio::time::Instant::now() < cold_start_end;
-        let is_only_voter = voters.iter().all(|config| config.len() == 1);
-        let is_link_down = *link.borrow() == LeaderLink::Down(seen.current_term);
-        let lease = if is_vote_committed { election_timeout } else { Duration::ZERO };
-        let wait = match (is_only_voter, is_link_down) {
-            (true, _) => Duration::ZERO,
-            (false, true) => lease + election_timeout / 10 * rank(&local, &seen, &voters),
-            (false, false) => lease + jitter,
-        };
-        if let Some(silence) = vote_modified_at.map(|at| at.elapsed()).filter(|silence| *silence <= wait) {
-            pause = (wait - silence).clamp(step, step_max);
-            continue;
-        }
-        if !is_only_voter
-            && !wins_pre_vote(&raft, &local, &peers, &seen, &voters, election_timeout, is_cold_start).await
-        {
-            continue;
+            && Instant::now() < cold_start_end;
+        if voters.iter().any(|config| config.len() > 1) {
+            let silence = vote_modified_at.map_or(Duration::MAX, |at| silence_since(at, &local.pauses));
+            let turn = Turn {
+                election_timeout,
+                has_leader,
+                rank: rank(&local, &seen, &voters),
+                round_trip: Duration::ZERO,
+                write_time: local.log_write_time.usual(),
+            };
+            if silence <= turn.delay() {
+                pause = (turn.delay() - silence).clamp(step, step_max);
+                continue;
+            }
+            let began = Instant::now();
+            let Some(round_trip) =
+                pre_vote(&raft, &local, &peers, &seen, &voters, election_timeout, is_cold_start)
+                    .await
+                    .map(|at| at - began)
+            else {
+                continue;
+            };
+            // Only the pre-vote has shown how far away the others are.
+            if silence <= (Turn { round_trip, ..turn }).delay() {
+                continue;
+            }
         }
         // The pre-vote took time. A leader that was heard from or voted for meanwhile must not be deposed on
         // outdated responses.
@@ -107,27 +115,11 @@ pub(crate) async fn run(
             Ok(_) => continue,
             Err(_) => return,
         }
-        jitter = random_jitter(election_timeout);
-        tracing::info!(
-            term = seen.current_term,
-            leader_link_down = is_link_down,
-            "starting a controller quorum election"
-        );
+        tracing::info!(term = seen.current_term, "starting a controller quorum election");
         if raft.trigger().elect(false).await.is_err() {
             return;
         }
     }
-}
-
-/// Sleeps for `pause`, or until the state of the connection to the leader changes.
-async fn wait_for_link_change(pause: Duration, link: &mut watch::Receiver<LeaderLink>) {
-    let changed = async {
-        if link.changed().await.is_err() {
-            std::future::pending::<()>().await;
-        }
-    };
-    // A timeout and a change are handled alike.
-    let _ = tokio::time::timeout(pause, changed).await;
 }
 
 /// How many voters, other than the lost leader, start an election before this one, so that votes are not
@@ -138,14 +130,9 @@ fn rank(local: &LocalNode, seen: &Metrics, voters: &[BTreeSet<VoterId>]) -> u32 
     u32::try_from(before.collect::<BTreeSet<_>>().len()).unwrap_or(u32::MAX)
 }
 
-/// Half to all of the timeout.
-fn random_jitter(election_timeout: Duration) -> Duration {
-    election_timeout.mul_f64(rand::rng().random_range(0.5..1.0))
-}
-
-/// Whether a quorum, including this controller, hears no leader and has no entry that this controller lacks.
-/// Reverted voters count only if all voters agree.
-async fn wins_pre_vote(
+/// Asks whether a quorum, including this controller, hears no leader and has no entry that this controller lacks. If so,
+/// returns when the last of its responses arrived. Reverted voters count only if all voters agree.
+async fn pre_vote(
     raft: &Raft,
     local: &LocalNode,
     peers: &Peers,
@@ -153,8 +140,8 @@ async fn wins_pre_vote(
     voters: &[BTreeSet<VoterId>],
     election_timeout: Duration,
     is_cold_start: bool,
-) -> bool {
-    let Ok(own) = last_log(raft).await else { return false };
+) -> Option<Instant> {
+    let own = last_log(raft).await.ok()?;
     let others: Vec<VoterId> =
         voters.iter().flatten().copied().filter(|voter| *voter != local.voter).collect();
     let address = |voter: &VoterId| {
@@ -169,6 +156,7 @@ async fn wins_pre_vote(
     }
     let mut granted = BTreeSet::from([local.voter]);
     let mut reverted = BTreeSet::new();
+    let mut granted_at = Instant::now();
     // A failover returns at a quorum, without waiting for the remaining responses.
     while !is_quorum(voters, &granted) || (is_cold_start && !requests.is_empty()) {
         let Some(response) = requests.join_next().await else {
@@ -181,22 +169,23 @@ async fn wins_pre_vote(
                 );
                 local.reverts.accept_reverted_voters(seen.current_term + 1);
             }
-            return is_unanimous;
+            return is_unanimous.then_some(granted_at);
         };
         let Ok((voter, Ok(response))) = response else { continue };
         let is_expected_voter =
             response.node_id == voter.node && response.directory_id == voter.directory.to_be_bytes()[..];
         if is_expected_voter && would_vote(&response, own) {
+            granted_at = Instant::now();
             let last_index = response.last_log.map(|last| last.index);
             match last_index < reverts::stored_index(&local.published.image(), voter) {
                 true => reverted.insert(voter),
                 false => granted.insert(voter),
             };
         } else if is_expected_voter && is_cold_start && has_longer_log(&response, own) {
-            return false;
+            return None;
         }
     }
-    true
+    Some(granted_at)
 }
 
 /// Whether the responder hears no leader and has nothing that a log which ends at `own` lacks (Raft §5.4.1).
@@ -212,65 +201,6 @@ fn is_quorum(voters: &[BTreeSet<VoterId>], of: &BTreeSet<VoterId>) -> bool {
     voters.iter().all(|config| config.intersection(of).count() > config.len() / 2)
 }
 
-/// Watches the connection to the current leader, until Raft stops.
-pub(crate) async fn watch_leader(raft: Raft, peers: Peers, link: watch::Sender<LeaderLink>) {
-    let local = peers.local();
-    let addresses = peers.addresses();
-    let mut metrics = raft.metrics();
-    loop {
-        let seen = metrics.borrow_and_update().clone();
-        let leader = seen.current_leader.filter(|leader| *leader != local.voter);
-        let membership = seen.membership_config.membership();
-        let node = leader.and_then(|leader| Some((leader, membership.get_node(&leader)?)));
-        let Some((id, node)) = node else {
-            publish_link(&link, LeaderLink::Unknown);
-            if metrics.changed().await.is_err() {
-                return;
-            }
-            continue;
-        };
-        let term = seen.current_term;
-        let other = metrics.wait_until(|now| {
-            now.current_term != term || now.current_leader != leader || now.running_state.is_err()
-        });
-        tokio::select! {
-            over = other => match over {
-                Ok(now) if now.running_state.is_ok() => {}
-                _ => return,
-            },
-            () = keep_connection(peers.dialer(), || addresses.of(id, &node.address), term, &link) => {}
-        }
-    }
-}
-
-/// Notifies only of a change: a woken task queries Raft, which updates Raft's metrics, which would trigger
-/// this again.
-fn publish_link(link: &watch::Sender<LeaderLink>, state: LeaderLink) {
-    link.send_if_modified(|before| std::mem::replace(before, state) != state);
-}
-
-/// Keeps a connection to the leader of a term, and reconnects when it breaks.
-async fn keep_connection(
-    dialer: &Dialer,
-    address: impl Fn() -> String,
-    term: u64,
-    link: &watch::Sender<LeaderLink>,
-) {
-    loop {
-        let started_at = Instant::now();
-        if let Ok(channel) = network::channel(dialer, &address()) {
-            let request = HealthCheckRequest { service: String::new() };
-            if let Ok(response) = HealthClient::new(channel).watch(request).await {
-                let mut response = response.into_inner();
-                publish_link(link, LeaderLink::Up(term));
-                while let Ok(Some(_)) = response.message().await {}
-            }
-        }
-        publish_link(link, LeaderLink::Down(term));
-        tokio::time::sleep(RECONNECT_INTERVAL.saturating_sub(started_at.elapsed())).await;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use vltava_proto::v1::RaftPosition;
@@ -278,18 +208,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_change_of_the_link_notifies() {
-        let (link, mut seen) = watch::channel(LeaderLink::Unknown);
-        for (state, is_change) in [
-            (LeaderLink::Unknown, false),
-            (LeaderLink::Up(1), true),
-            (LeaderLink::Up(1), false),
-            (LeaderLink::Down(1), true),
-        ] {
-            publish_link(&link, state);
-            assert_eq!(seen.has_changed().ok(), Some(is_change), "{state:?}");
-            assert_eq!(*seen.borrow_and_update(), state);
-        }
+    fn the_first_voter_stands_when_the_lease_ends_and_the_next_once_its_request_is_overdue() {
+        let ms = Duration::from_millis;
+        let first = Turn {
+            election_timeout: ms(1_000),
+            has_leader: true,
+            rank: 0,
+            round_trip: ms(150),
+            write_time: ms(3_000),
+        };
+        assert_eq!(first.delay(), ms(1_000));
+        let request = first.write_time + 2 * first.round_trip;
+        assert!(Turn { rank: 1, ..first }.delay() > first.delay() + request);
+        assert!(Turn { has_leader: false, ..first }.delay() > 2 * request, "a candidate awaits the votes");
+        assert_eq!(Turn { rank: 1, round_trip: ms(0), write_time: ms(0), ..first }.delay(), ms(1_100));
     }
 
     #[test]

@@ -250,6 +250,8 @@ mod tests {
             levels: LevelRange::SUPPORTED,
             published: PublishedMetadata::default(),
             reverts: Arc::default(),
+            pauses: Default::default(),
+            log_write_time: Default::default(),
             duplicate_seen_at: Arc::default(),
         }
     }

@@ -9,13 +9,18 @@ use std::time::Duration;
 use openraft::rt::WatchReceiver;
 
 use super::Raft;
+use super::handover::Silence;
 
-/// Sends heartbeats whenever this controller leads, until Raft stops.
-pub(crate) async fn run(raft: Raft, interval: Duration) {
+/// Sends heartbeats whenever this controller leads and does not hand over, until Raft stops.
+pub(crate) async fn run(raft: Raft, interval: Duration, silence: Silence) {
     let mut metrics = raft.metrics();
     loop {
         let leads = metrics.wait_until(|seen| seen.state.is_leader() || seen.running_state.is_err()).await;
-        if !leads.is_ok_and(|seen| seen.running_state.is_ok()) || raft.trigger().heartbeat().await.is_err() {
+        let Some(term) = leads.ok().filter(|seen| seen.running_state.is_ok()).map(|seen| seen.current_term)
+        else {
+            return;
+        };
+        if !silence.is_kept_in(term) && raft.trigger().heartbeat().await.is_err() {
             return;
         }
         vltava_threads::next_tick(interval).await;

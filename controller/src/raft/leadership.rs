@@ -2,21 +2,22 @@
 //!
 //! openraft's leader still considers itself the leader while it is cut off from its quorum. Here it leads
 //! only while a quorum responded within the election timeout and it has applied everything of its term; and a
-//! follower names a leader only while it hears from it.
+//! follower names a leader only while it hears from it. Pauses of this process count for neither.
 
 use std::fmt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use openraft::errors::Fatal;
 use openraft::rt::WatchReceiver;
-use openraft::{Instant as _, ReadPolicy, ServerState};
+use openraft::{ReadPolicy, ServerState};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use vltava_model::NodeId;
+use vltava_model::locking::MutexExt;
+use vltava_threads::Pauses;
 
-use super::addresses::Addresses;
+use super::peers::Peers;
 use super::{Metrics, Raft};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -66,35 +67,17 @@ impl LeaderState {
 }
 
 /// When the last message from the leader arrived; updated by the `Raft` service.
-#[derive(Clone, Debug)]
-pub(crate) struct LeaderContact {
-    start: Instant,
-    /// Milliseconds since the start, plus one; 0 is never.
-    last: Arc<AtomicU64>,
-}
-
-impl Default for LeaderContact {
-    fn default() -> Self {
-        Self { start: Instant::now(), last: Arc::default() }
-    }
-}
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LeaderContact(Arc<Mutex<Option<Instant>>>);
 
 impl LeaderContact {
     pub(crate) fn record(&self) {
-        let elapsed = u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX - 1);
-        self.last.store(elapsed + 1, Ordering::Release);
-    }
-
-    pub(crate) fn is_within(&self, time: Duration) -> bool {
-        self.remaining(time) > Duration::ZERO
+        *self.0.locked() = Some(Instant::now());
     }
 
     /// How much longer the last contact stays within `time`, if no further message arrives.
-    fn remaining(&self, time: Duration) -> Duration {
-        match self.last.load(Ordering::Acquire) {
-            0 => Duration::ZERO,
-            last => (Duration::from_millis(last) + time).saturating_sub(self.start.elapsed()),
-        }
+    fn remaining(&self, time: Duration, pauses: &Pauses) -> Duration {
+        self.0.locked().map_or(Duration::ZERO, |last| time.saturating_sub(pauses.elapsed(last)))
     }
 }
 
@@ -102,12 +85,13 @@ impl LeaderContact {
 /// shutdown.
 pub(crate) async fn track(
     raft: Raft,
-    addresses: Arc<Addresses>,
+    peers: Peers,
     leader_contact: LeaderContact,
     election_timeout: Duration,
     leader_state: watch::Sender<LeaderState>,
 ) -> Option<String> {
     let mut metrics = raft.metrics();
+    let pauses = &peers.local().pauses;
     let mut confirmed_term = None;
     let step = Duration::from_millis(5);
     let mut observed = metrics.borrow_and_update().clone();
@@ -118,7 +102,7 @@ pub(crate) async fn track(
         }
         let leadership = evaluate(
             &raft,
-            &addresses,
+            &peers,
             &observed,
             observed_at,
             &leader_contact,
@@ -128,10 +112,9 @@ pub(crate) async fn track(
         .await;
         let valid_for = match leadership {
             Leadership::Unknown => election_timeout / 10,
-            Leadership::Following { .. } => leader_contact.remaining(election_timeout),
-            Leadership::Leading => {
-                election_timeout.saturating_sub(quorum_age(&observed, observed_at).unwrap_or_default())
-            }
+            Leadership::Following { .. } => leader_contact.remaining(election_timeout, pauses),
+            Leadership::Leading => election_timeout
+                .saturating_sub(quorum_age(&observed, observed_at, pauses).unwrap_or_default()),
         };
         let now = LeaderState { term: observed.current_term, leadership };
         leader_state.send_if_modified(|before| {
@@ -158,7 +141,7 @@ pub(crate) async fn track(
 
 async fn evaluate(
     raft: &Raft,
-    addresses: &Addresses,
+    peers: &Peers,
     observed: &Metrics,
     observed_at: Instant,
     leader_contact: &LeaderContact,
@@ -167,9 +150,9 @@ async fn evaluate(
 ) -> Leadership {
     if observed.state != ServerState::Leader {
         *confirmed_term = None;
-        return evaluate_as_follower(addresses, observed, leader_contact, election_timeout);
+        return evaluate_as_follower(peers, observed, leader_contact, election_timeout);
     }
-    if quorum_age(observed, observed_at).is_none_or(|age| age >= election_timeout) {
+    if quorum_age(observed, observed_at, &peers.local().pauses).is_none_or(|age| age >= election_timeout) {
         *confirmed_term = None;
         return Leadership::Unknown;
     }
@@ -184,12 +167,17 @@ async fn evaluate(
 }
 
 /// How long ago a quorum responded to this leader; `None` if none has yet.
-fn quorum_age(observed: &Metrics, observed_at: Instant) -> Option<Duration> {
+fn quorum_age(observed: &Metrics, observed_at: Instant, pauses: &Pauses) -> Option<Duration> {
     // The only voter gets no responses. Its Raft reports metrics at each heartbeat, unless it is stuck.
     if observed.membership_config.voter_ids().eq([observed.id]) {
-        return Some(observed_at.elapsed());
+        return Some(pauses.elapsed(observed_at));
     }
-    observed.last_quorum_acked.map(|at| at.elapsed())
+    observed.last_quorum_acked.map(|at| silence_since(at.into_inner(), pauses))
+}
+
+/// For how long the process has run since a time of openraft's clock.
+pub(super) fn silence_since(at: impl openraft::Instant, pauses: &Pauses) -> Duration {
+    pauses.elapsed(Instant::now() - at.elapsed())
 }
 
 /// Waits until a quorum confirms this leader and it has applied its whole log: the entries of its
@@ -203,7 +191,7 @@ async fn confirm(raft: &Raft) -> bool {
 }
 
 fn evaluate_as_follower(
-    addresses: &Addresses,
+    peers: &Peers,
     observed: &Metrics,
     leader_contact: &LeaderContact,
     election_timeout: Duration,
@@ -212,10 +200,12 @@ fn evaluate_as_follower(
         return Leadership::Unknown;
     };
     match observed.membership_config.membership().get_node(&leader) {
-        Some(node) if leader_contact.is_within(election_timeout) => Leadership::Following {
-            leader: NodeId::new(leader.node),
-            address: addresses.of(leader, &node.address),
-        },
+        Some(node) if !leader_contact.remaining(election_timeout, &peers.local().pauses).is_zero() => {
+            Leadership::Following {
+                leader: NodeId::new(leader.node),
+                address: peers.addresses().of(leader, &node.address),
+            }
+        }
         _ => Leadership::Unknown,
     }
 }

@@ -5,7 +5,8 @@ use std::sync::{Arc, Mutex};
 use tokio::time::Instant;
 use vltava_model::{ClusterId, DirectoryId, IncarnationId, LevelRange, NodeId};
 use vltava_proto::v1::ControllerStamp;
-use vltava_raft_store::VoterId;
+use vltava_raft_store::{VoterId, WriteTime};
+use vltava_threads::Pauses;
 
 use super::reverts::RevertState;
 use crate::state_machine::PublishedMetadata;
@@ -23,6 +24,8 @@ pub(crate) struct LocalNode {
     /// The applied state.
     pub published: PublishedMetadata,
     pub reverts: Arc<RevertState>,
+    pub pauses: Pauses,
+    pub log_write_time: WriteTime,
     /// When another process with this voter id last called.
     pub duplicate_seen_at: Arc<Mutex<Option<Instant>>>,
 }

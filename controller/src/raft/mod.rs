@@ -5,6 +5,7 @@ pub(crate) mod addresses;
 pub(crate) mod discovery;
 pub(crate) mod elections;
 pub(crate) mod formation;
+pub(crate) mod handover;
 pub(crate) mod heartbeats;
 pub(crate) mod leader_level;
 pub(crate) mod leadership;

@@ -35,6 +35,10 @@ pub(crate) const MAX_MESSAGE_BYTES: usize = 64 << 20;
 /// The interval and the timeout of keepalive pings.
 pub(crate) const KEEPALIVE: Duration = Duration::from_secs(5);
 
+/// The timeout of a vote and of an append with entries. Their responses wait for the peer's disk, so only those to
+/// heartbeats show that it is alive.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The first and the longest backoff for an unreachable peer.
@@ -198,8 +202,9 @@ impl PeerClient {
         let mut sender = std::mem::take(&mut self.snapshots);
         let client = &*self;
         let call = |chunk| async move {
-            let body =
-                client.call(Method::InstallSnapshot, progress, wire::encode_chunk(chunk), option).await?;
+            let body = client
+                .call(Method::InstallSnapshot, progress, wire::encode_chunk(chunk), option.hard_ttl())
+                .await?;
             Ok::<_, CallFailure>(wire::decode_chunk_response(body)?)
         };
         let sent = sender.send(vote, snapshot, call).await;
@@ -216,7 +221,7 @@ impl PeerClient {
         method: Method,
         progress: PeerProgress,
         body: Bytes,
-        option: &RPCOption,
+        timeout: Duration,
     ) -> Result<Bytes, CallFailure> {
         // openraft keeps this client for as long as it leads, and the peer may move meanwhile.
         let channel =
@@ -235,7 +240,7 @@ impl PeerClient {
             sender_incarnation_id: local.incarnation.to_wire(),
             target_stored_index: self.stored_index(progress),
         });
-        request.set_timeout(option.hard_ttl());
+        request.set_timeout(timeout);
         let response = async {
             match method {
                 Method::AppendEntries => client.append_entries(request).await,
@@ -244,7 +249,7 @@ impl PeerClient {
             }
         };
         // openraft does not drop a call at its hard limit.
-        match tokio::time::timeout(option.hard_ttl(), response).await {
+        match tokio::time::timeout(timeout, response).await {
             Ok(response) => Ok(response?.into_inner().body),
             Err(_) => Err(Status::deadline_exceeded("no answer in time").into()),
         }
@@ -261,7 +266,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let committed = rpc.leader_commit.map(|id| id.index);
         let progress = self.advance(PeerProgress { committed, ..PeerProgress::of(rpc.vote) });
-        let body = self.call(Method::AppendEntries, progress, wire::encode_append(&rpc), &option).await?;
+        let timeout = if rpc.entries.is_empty() { option.hard_ttl() } else { WRITE_TIMEOUT };
+        let body = self.call(Method::AppendEntries, progress, wire::encode_append(&rpc), timeout).await?;
         let response = wire::decode_append_reply(body, &rpc).map_err(CallFailure::from)?;
         match &response {
             Ok(last) => {
@@ -279,10 +285,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let body =
-            self.call(Method::Vote, PeerProgress::of(rpc.vote), wire::encode_vote(&rpc), &option).await?;
+        let body = self
+            .call(Method::Vote, PeerProgress::of(rpc.vote), wire::encode_vote(&rpc), WRITE_TIMEOUT)
+            .await?;
         Ok(wire::decode_vote_reply(body).map_err(CallFailure::from)?)
     }
 

@@ -41,10 +41,6 @@ impl Peers {
         &self.local
     }
 
-    pub(crate) fn dialer(&self) -> &Dialer {
-        &self.dialer
-    }
-
     pub(crate) fn addresses(&self) -> &Arc<Addresses> {
         &self.addresses
     }

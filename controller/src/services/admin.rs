@@ -35,6 +35,7 @@ pub(crate) struct AdminService {
     pub members: Members,
     pub timing: Timing,
     pub condition: Option<HealthReportHook>,
+    pub log_write_time: vltava_raft_store::WriteTime,
 }
 
 impl AdminService {
@@ -173,12 +174,13 @@ impl Admin for AdminService {
             // Its description would be of another history.
             return Err(status::outvoted());
         }
-        let duplicate_seen_ms_ago =
-            self.members.duplicate_seen_ago().map(|ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX));
-        let describer_condition = self
-            .condition
-            .as_ref()
-            .map(|describe| ControllerCondition { duplicate_seen_ms_ago, ..describe() });
+        let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+        let describer_condition = self.condition.as_ref().map(|describe| ControllerCondition {
+            duplicate_seen_ms_ago: self.members.duplicate_seen_ago().map(millis),
+            commit_wait_ms: self.queue.active().map_or(0, |active_term| millis(active_term.commit_wait())),
+            log_write_ms: millis(self.log_write_time.current().max(self.log_write_time.usual())),
+            ..describe()
+        });
         Ok(Response::new(DescribeQuorumResponse { describer_condition, ..self.members.describe(leader) }))
     }
 

@@ -12,6 +12,7 @@ use openraft::errors::{ClientWriteError, Fatal, RaftError};
 use prost::Message;
 use rand::RngExt;
 use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 use vltava_metadata::Image;
 use vltava_model::{Level, MetadataOffset};
 use vltava_proto::v1::{MetadataEntry, MetadataRecord};
@@ -24,6 +25,7 @@ use crate::liveness::{Liveness, SessionTimeouts};
 use crate::options::FatalHook;
 use crate::queue::{CompletionCallback, Job, JobResult, QueueError};
 use crate::raft::formation::BootstrapParameters;
+use crate::raft::handover::Handover;
 use crate::raft::leadership::{LeaderState, Leadership};
 use crate::raft::local_node::LocalNode;
 use crate::raft::peers::Peers;
@@ -36,6 +38,12 @@ const ROUND_REQUESTS_MAX: usize = 1_024;
 
 /// The pause before a failed activation is retried.
 const ACTIVATION_BACKOFF: Duration = Duration::from_millis(50);
+
+/// Where the metadata ended when this controller first tried to activate in a term.
+struct TermStart {
+    term: u64,
+    offset: u64,
+}
 
 pub(crate) struct Writer {
     pub raft: Raft,
@@ -51,6 +59,7 @@ pub(crate) struct Writer {
     pub closed_session_grace: Duration,
     pub local: Arc<LocalNode>,
     pub peers: Peers,
+    pub handover: Handover,
 }
 
 /// Leadership was lost, or the outcome of an entry is unknown: nothing more is decided in this active term.
@@ -77,10 +86,11 @@ struct PendingResponse {
 impl Writer {
     /// Runs until the queue is closed.
     pub(crate) async fn run(mut self) {
+        let mut term_start = None;
         loop {
             let leader_state = self.leader_state.borrow_and_update().clone();
             if leader_state.leads_in(leader_state.term) {
-                let activation = self.activate(leader_state.term).await;
+                let activation = self.activate(leader_state.term, &mut term_start).await;
                 let is_queue_open = activation.is_err() || self.serve(leader_state.term).await;
                 self.active_term.send_replace(None);
                 if !is_queue_open {
@@ -111,11 +121,12 @@ impl Writer {
     }
 
     /// Writes the first records of a new cluster, and completes what the previous controller left unfinished.
-    async fn activate(&mut self, term: u64) -> Result<(), Resignation> {
+    async fn activate(&mut self, term: u64, term_start: &mut Option<TermStart>) -> Result<(), Resignation> {
+        self.handover.reset();
         let image = self.published.image();
         let session = self.timing.session_in(&image).session_timeout;
         let timeouts = SessionTimeouts { session, closed: self.closed_session_grace };
-        let active_term = Arc::new(ActiveTerm::begin(term, timeouts, &image));
+        let active_term = Arc::new(ActiveTerm::begin(term, timeouts, &image, self.local.pauses.clone()));
         if image.cluster_id().is_none() {
             let BootstrapParameters { cluster, level } =
                 formation::bootstrap_parameters(&self.raft, &self.local, &self.peers).await;
@@ -128,9 +139,14 @@ impl Writer {
         } else if image.level() < Level::LOWEST {
             self.upgrade_data(term, &active_term).await?;
         }
+        // A leader keeps its own entries, and has applied them before it leads again in the same term.
+        let image = self.published.image();
+        term_start.take_if(|start| start.term != term);
+        let start = term_start.get_or_insert(TermStart { term, offset: image.offset().get() });
+        let is_first = image.activations().all(|activation| activation.metadata_offset < start.offset);
         self.decide_internal(term, &active_term, |view| {
-            let activation = decide::record_evidence::activation(view);
-            Ok([activation].into_iter().chain(decide::activate::decide(view).records).collect())
+            let activation = is_first.then(|| decide::record_evidence::activation(view));
+            Ok(activation.into_iter().chain(decide::activate::decide(view).records).collect())
         })
         .await?;
         tracing::info!(term, offset = %self.published.image().offset(), "this controller is active");
@@ -188,16 +204,35 @@ impl Writer {
                     }
                     continue;
                 }
+                () = self.handover.until_due() => {
+                    self.hand_over(term).await;
+                    return true;
+                }
                 job = self.jobs.recv() => match job {
                     Some(job) => job,
                     None => return false,
                 },
             };
             let round = self.decide_round(first, &active_term);
-            if self.propose(term, round).await.is_err() {
+            active_term.set_committing(true);
+            let proposed = self.propose(term, round).await;
+            active_term.set_committing(false);
+            if proposed.is_err() {
                 return true;
             }
         }
+    }
+
+    /// Stays active until its lease ends, but decides nothing: an entry would renew the lease.
+    async fn hand_over(&mut self, term: u64) {
+        tracing::warn!(
+            waited = ?self.local.log_write_time.current(),
+            "this controller hands over, because its disk is full or far slower than the other voters': check the \
+             disk of metadata.log.dir"
+        );
+        let resigned = self.leader_state.wait_for(|now| !now.leads_in(term));
+        // A controller that is still the leader afterwards is activated again.
+        let _ = tokio::time::timeout_at(self.handover.begin(term), resigned).await;
     }
 
     fn new_round(&self) -> Round {
@@ -272,6 +307,7 @@ impl Writer {
         if !is_leader(&raft, self.local.voter, term).await {
             return Err(self.not_active());
         }
+        let proposed_at = Instant::now();
         let write = raft.client_write(command);
         tokio::pin!(write);
         loop {
@@ -279,7 +315,10 @@ impl Writer {
                 biased;
                 written = &mut write => {
                     return match written {
-                        Ok(written) if ApplyOutcome::from_bytes(&written.data.outcome) == ApplyOutcome::Applied => Ok(()),
+                        Ok(written) if ApplyOutcome::from_bytes(&written.data.outcome) == ApplyOutcome::Applied => {
+                            self.handover.record_commit(written.log_id.index, proposed_at.elapsed());
+                            Ok(())
+                        }
                         // Refused when it was applied, by every node: another leader came in between.
                         Ok(_) => Err(self.not_active()),
                         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_))) => Err(QueueError::OutcomeUnknown),

@@ -79,6 +79,8 @@ async fn writer() -> Writer {
         levels: vltava_model::LevelRange::SUPPORTED,
         published: directory.published.clone(),
         reverts: Arc::default(),
+        pauses: Default::default(),
+        log_write_time: Default::default(),
         duplicate_seen_at: Arc::default(),
     });
     // The leader accepts entries only during its lease, which must not expire on a busy machine.
@@ -99,6 +101,7 @@ async fn writer() -> Writer {
     // The writer still believes that it leads, as it does for a moment after it was deposed.
     let leader_state = LeaderState { term: 1, leadership: Leadership::Leading };
     Writer {
+        handover: Handover::new(&raft, local.pauses.clone(), Duration::from_secs(1)),
         raft,
         timing: Timing::new(directory.published.clone(), Default::default()),
         published: directory.published,

@@ -78,6 +78,8 @@ func subscribe(broker pb.PubSubClient, join *pb.Join) error {
 func main() {
 	connection, err := grpc.NewClient(os.Args[1], grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(128<<20)), // One record can exceed the default of 4 MiB.
+		// A retry goes to the next broker.
+		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 2 * time.Second}))
 	if err != nil {
 		log.Fatal(err)

@@ -9,8 +9,10 @@ const definition = loadSync(`${import.meta.dirname}/pubsub.proto`, { defaults: t
 /** @type {import("./types/pubsub").ProtoGrpcType} */
 const { vltava } = /** @type {any} */ (grpc.loadPackageDefinition(definition));
 const keepalive = { "grpc.keepalive_time_ms": 5000, "grpc.keepalive_timeout_ms": 3000 };
+// A retry goes to the next broker.
+const roundRobin = { "grpc.service_config": JSON.stringify({ loadBalancingConfig: [{ round_robin: {} }] }) };
 // One record can exceed the default limit of 4 MiB.
-const options = { ...keepalive, "grpc.max_receive_message_length": 128 << 20 };
+const options = { ...keepalive, ...roundRobin, "grpc.max_receive_message_length": 128 << 20 };
 const broker = new vltava.pubsub.v1.PubSub(address, grpc.credentials.createInsecure(), options);
 
 /** @param {grpc.ServiceError} error */

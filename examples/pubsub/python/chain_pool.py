@@ -10,6 +10,7 @@ import pubsub_pb2 as pb
 from pubsub_pb2_grpc import PubSubStub
 
 KEEPALIVE = [("grpc.keepalive_time_ms", 5000), ("grpc.http2.ping_timeout_ms", 3000)]
+ROUND_ROBIN = ("grpc.lb_policy_name", "round_robin")  # A retry goes to the next broker.
 TEMPORARY = ("UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED", "INTERNAL")
 
 
@@ -50,6 +51,6 @@ def handle(line: bytes) -> None:
         raise RuntimeError(response.failures[0].message)
 
 
-pool = ChainPool(PubSubStub(grpc.insecure_channel(sys.argv[1], KEEPALIVE)), sys.argv[3])
+pool = ChainPool(PubSubStub(grpc.insecure_channel(sys.argv[1], [*KEEPALIVE, ROUND_ROBIN])), sys.argv[3])
 with ThreadPoolExecutor(8) as threads:
     list(threads.map(handle, sys.stdin.buffer))

@@ -10,8 +10,9 @@ import pubsub_pb2 as pb
 from pubsub_pb2_grpc import PubSubStub
 
 KEEPALIVE = [("grpc.keepalive_time_ms", 5000), ("grpc.http2.ping_timeout_ms", 3000)]
+ROUND_ROBIN = ("grpc.lb_policy_name", "round_robin")  # A retry goes to the next broker.
 RECEIVE_LIMIT = ("grpc.max_receive_message_length", 128 << 20)  # One record can exceed the default of 4 MiB.
-broker = PubSubStub(grpc.insecure_channel(sys.argv[1], [*KEEPALIVE, RECEIVE_LIMIT]))
+broker = PubSubStub(grpc.insecure_channel(sys.argv[1], [*KEEPALIVE, ROUND_ROBIN, RECEIVE_LIMIT]))
 
 
 def back_off(error: grpc.RpcError) -> None:

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from pubsub_pb2_grpc import PubSubAsyncStub
 
 KEEPALIVE = [("grpc.keepalive_time_ms", 5000), ("grpc.http2.ping_timeout_ms", 3000)]
+ROUND_ROBIN = ("grpc.lb_policy_name", "round_robin")  # A retry goes to the next broker.
 RECEIVE_LIMIT = ("grpc.max_receive_message_length", 128 << 20)  # One record can exceed the default of 4 MiB.
 
 
@@ -66,7 +67,7 @@ async def subscribe(broker: PubSubAsyncStub, topic: str, group: str) -> None:
 
 
 async def main() -> None:
-    async with grpc.aio.insecure_channel(sys.argv[1], [*KEEPALIVE, RECEIVE_LIMIT]) as channel:
+    async with grpc.aio.insecure_channel(sys.argv[1], [*KEEPALIVE, ROUND_ROBIN, RECEIVE_LIMIT]) as channel:
         if sys.argv[2] == "publish":
             await publish(PubSubStub(channel), sys.argv[3])
         else:

@@ -14,6 +14,7 @@ use crate::failure::FailureReporter;
 use crate::meta_log::{LogBounds, LogEntry, LogError, MetaLog};
 use crate::space_wait::RETRY_INTERVAL;
 use crate::types::{Position, VoteRecord};
+use crate::write_time::WriteTime;
 
 /// A sender waits while the queue is full.
 const QUEUE_CAPACITY: usize = 256;
@@ -22,10 +23,13 @@ const IDLE_TIMEOUT: Duration = Duration::from_millis(50);
 
 pub(crate) type Responder<T> = oneshot::Sender<Result<T, LogError>>;
 
+/// Gets the result of an append, on the log's thread.
+pub(crate) type AppendCallback = Box<dyn FnOnce(Result<(), &LogError>) + Send>;
+
 pub(crate) enum Request {
-    Append(Vec<LogEntry>, Responder<()>),
+    Append(Vec<LogEntry>, AppendCallback),
     TruncateFrom(u64, Responder<()>),
-    PurgeUpTo(Position, Responder<()>),
+    PurgeUpTo(Position),
     SaveVote(VoteRecord, Responder<()>),
     ReadVote(Responder<Option<VoteRecord>>),
     NoteCommitted(Option<Position>),
@@ -44,12 +48,21 @@ impl Request {
 pub(crate) fn spawn<L: MetaLog>(
     log: L,
     failure: FailureReporter,
+    write_time: WriteTime,
 ) -> std::io::Result<(Sender<Request>, JoinHandle)> {
     let (sender, requests) = mpsc::channel(QUEUE_CAPACITY);
     // Only used for receiving with a timeout. A simulated thread may end within another runtime, where none can be dropped.
     let build = || tokio::runtime::Builder::new_current_thread().enable_time().build();
     let runtime = vltava_threads::simulator().is_none().then(build).transpose()?;
-    let log_thread = LogThread { log, requests, deferred: VecDeque::new(), failure, runtime };
+    let log_thread = LogThread {
+        log,
+        requests,
+        deferred: VecDeque::new(),
+        failure,
+        write_time,
+        runtime,
+        has_abandoned: false,
+    };
     let run = move || {
         log_thread.failure.monitor_current_thread();
         log_thread.run();
@@ -73,7 +86,10 @@ struct LogThread<L> {
     /// Requests that were taken off the queue before their turn, in order.
     deferred: VecDeque<Request>,
     failure: FailureReporter,
+    write_time: WriteTime,
     runtime: Option<tokio::runtime::Runtime>,
+    /// A change was given up on a full disk. Later ones, and the committed position, may depend on it.
+    has_abandoned: bool,
 }
 
 impl<L: MetaLog> LogThread<L> {
@@ -111,6 +127,15 @@ impl<L: MetaLog> LogThread<L> {
     /// Applies a change. On a full disk it retries until there is space, because changes must keep their
     /// order and openraft treats any error as fatal. Reads are served meanwhile.
     fn change(&mut self, change: impl Fn(&mut L) -> Result<(), LogError>) -> Result<(), LogError> {
+        if self.has_abandoned {
+            return Err(LogError::DiskFull);
+        }
+        let result = self.write_time.clone().measure(|| self.retry_while_full(change));
+        self.has_abandoned = matches!(result, Err(LogError::DiskFull));
+        result
+    }
+
+    fn retry_while_full(&mut self, change: impl Fn(&mut L) -> Result<(), LogError>) -> Result<(), LogError> {
         let mut has_waited = false;
         loop {
             match change(&mut self.log) {
@@ -182,23 +207,22 @@ impl<L: MetaLog> LogThread<L> {
 
     fn handle(&mut self, request: Request) {
         match request {
-            Request::Append(entries, responder) => {
-                let result = self.change(|log| log.append(&entries));
-                self.respond(responder, result);
-            }
+            Request::Append(entries, callback) => self.append(entries, callback),
             Request::TruncateFrom(index, responder) => {
                 let result = self.change(|log| log.truncate_from(index));
                 self.respond(responder, result);
             }
-            Request::PurgeUpTo(upto, responder) => {
+            Request::PurgeUpTo(upto) => {
                 let result = self.change(|log| log.purge_up_to(upto));
-                self.respond(responder, result);
+                // The next request gets the failure, too.
+                drop(self.report_failure(result));
             }
             Request::SaveVote(vote, responder) => {
                 let result = self.change(|log| log.save_vote(vote));
                 self.respond(responder, result);
             }
             Request::ReadVote(responder) => self.respond(responder, Ok(self.log.read_vote())),
+            Request::NoteCommitted(_) if self.has_abandoned => {}
             Request::NoteCommitted(committed) => self.log.note_committed(committed),
             Request::ReadCommitted(responder) => self.respond(responder, Ok(self.log.read_committed())),
             Request::Read(range, max_bytes, responder) => {
@@ -206,6 +230,34 @@ impl<L: MetaLog> LogThread<L> {
                 self.respond(responder, result);
             }
             Request::Bounds(responder) => self.respond(responder, Ok(self.log.bounds())),
+        }
+    }
+
+    /// Appends that have queued up share one fsync. Otherwise a leader's log would fall ever further behind faster followers.
+    fn append(&mut self, mut entries: Vec<LogEntry>, callback: AppendCallback) {
+        let mut callbacks = vec![callback];
+        let mut committed = None;
+        while callbacks.len() < QUEUE_CAPACITY
+            && let Some(request) = self.deferred.pop_front().or_else(|| self.requests.try_recv().ok())
+        {
+            match request {
+                Request::Append(more, callback) => {
+                    entries.extend(more);
+                    callbacks.push(callback);
+                }
+                Request::NoteCommitted(_) => committed = Some(request),
+                other => {
+                    self.deferred.push_front(other);
+                    break;
+                }
+            }
+        }
+        // The committed position must never pass the end of the stored log.
+        committed.into_iter().for_each(|request| self.deferred.push_front(request));
+        let result = self.change(|log| log.append(&entries));
+        let result = self.report_failure(result);
+        for callback in callbacks {
+            callback(result.as_ref().copied());
         }
     }
 

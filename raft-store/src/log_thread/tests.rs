@@ -6,16 +6,17 @@ use super::*;
 use crate::memory_log::MemoryLog;
 use crate::testing::{position, stored};
 
-fn append(requests: &Sender<Request>, entries: Vec<LogEntry>) -> oneshot::Receiver<Result<(), LogError>> {
+fn append(requests: &Sender<Request>, entries: Vec<LogEntry>) -> oneshot::Receiver<Result<(), String>> {
     let (responder, response) = oneshot::channel();
-    requests.blocking_send(Request::Append(entries, responder)).unwrap();
+    let callback = |result: Result<(), &LogError>| drop(responder.send(result.map_err(ToString::to_string)));
+    requests.blocking_send(Request::Append(entries, Box::new(callback))).unwrap();
     response
 }
 
 #[test]
 fn a_failed_append_is_reported() {
     let (failure, watched) = FailureReporter::new();
-    let (requests, thread) = spawn(MemoryLog::default(), failure).unwrap();
+    let (requests, thread) = spawn(MemoryLog::default(), failure, WriteTime::default()).unwrap();
     let appended = append(&requests, vec![stored(1, 0, 1), stored(1, 5, 1)]);
     assert!(appended.blocking_recv().unwrap().is_err());
     assert!(watched.get().unwrap().contains("does not follow"));
@@ -97,7 +98,7 @@ fn full_disk_log() -> (FullDiskLog, Arc<std::sync::atomic::AtomicBool>) {
 fn a_change_on_a_full_disk_keeps_its_order_while_reads_are_served() {
     let (log, has_room) = full_disk_log();
     let (failure, watched) = FailureReporter::new();
-    let (requests, thread) = spawn(log, failure).unwrap();
+    let (requests, thread) = spawn(log, failure, WriteTime::default()).unwrap();
     let mut first = append(&requests, vec![stored(1, 1, 10)]);
     let (read, entries) = oneshot::channel();
     requests.blocking_send(Request::Read(0..9, usize::MAX, read)).unwrap();
@@ -125,7 +126,7 @@ fn a_change_on_a_full_disk_keeps_its_order_while_reads_are_served() {
 fn a_closing_store_stops_waiting_for_space() {
     let (log, _) = full_disk_log();
     let (failure, watched) = FailureReporter::new();
-    let (requests, thread) = spawn(log, failure.clone()).unwrap();
+    let (requests, thread) = spawn(log, failure.clone(), WriteTime::default()).unwrap();
     let (vote, voted) = oneshot::channel();
     let record = VoteRecord { term: 2, voted_for: None, committed: false };
     requests.blocking_send(Request::SaveVote(record, vote)).unwrap();

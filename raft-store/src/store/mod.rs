@@ -3,19 +3,20 @@
 //! One thread owns the log. Vote, entries, truncation and purge reach it in the order in which openraft
 //! issued them.
 //!
-//! An append returns only when it is durable. Otherwise openraft would commit and apply entries that only the other voters
-//! have stored: a leader with a full or hung disk would keep leading, and its committed position could pass its log's end.
+//! Appends and purges return before they are durable, because openraft sends and answers no heartbeats until they return. An
+//! entry counts for this voter only once its callback reports the fsync. The other voters may commit it before that.
 
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
-use std::sync::{Arc, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, RwLock};
 use std::time::Duration;
 
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use tokio::sync::mpsc::Sender;
 use tokio::sync::{oneshot, watch};
+use vltava_threads::{read, write};
 
 use crate::codec::{decode_entry, encode_entry};
 use crate::failure::FailureReporter;
@@ -24,6 +25,7 @@ use crate::meta_log::{LogBounds, LogEntry, LogError, MetaLog};
 use crate::space_wait::{RETRY_INTERVAL, SpaceWaits};
 use crate::tail::Tail;
 use crate::types::{RaftEntry, RaftLogId, RaftVote, TypeConfig};
+use crate::write_time::WriteTime;
 
 /// How long a purge waits for the snapshot that must cover it: installing one may take a while.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -52,6 +54,7 @@ pub struct LogStore {
     /// The last index that a durable snapshot covers; nothing beyond it is purged.
     snapshotted: watch::Receiver<Option<u64>>,
     failure: FailureReporter,
+    write_time: WriteTime,
     options: LogStoreOptions,
 }
 
@@ -81,9 +84,17 @@ impl LogStore {
         options: LogStoreOptions,
     ) -> io::Result<(Self, LogCloser)> {
         let space_waits = failure.space_waits().clone();
-        let (requests, thread) = log_thread::spawn(log, failure.clone())?;
+        let write_time = WriteTime::default();
+        let (requests, thread) = log_thread::spawn(log, failure.clone(), write_time.clone())?;
         let tail = Arc::new(RwLock::new(Tail::new(options.tail_bytes)));
-        Ok((Self { requests, tail, snapshotted, failure, options }, LogCloser(thread, space_waits)))
+        Ok((
+            Self { requests, tail, snapshotted, failure, write_time, options },
+            LogCloser(thread, space_waits),
+        ))
+    }
+
+    pub fn write_time(&self) -> WriteTime {
+        self.write_time.clone()
     }
 
     async fn call<T>(&self, request: impl FnOnce(Responder<T>) -> Request) -> io::Result<T> {
@@ -107,7 +118,7 @@ impl LogStore {
 
     async fn read(&self, range: Range<u64>, max_bytes: usize) -> io::Result<Vec<RaftEntry>> {
         // Read the tail first: an entry leaves it only once it is in the log.
-        let (before, newest) = self.tail().read(range, max_bytes);
+        let (before, newest) = read(&self.tail).read(range, max_bytes);
         if before.is_empty() {
             return Ok(newest);
         }
@@ -152,14 +163,6 @@ impl LogStore {
         let error = LogError::Refused(format!("purge up to {upto}, which no durable snapshot covers"));
         self.failure.report(&format!("Raft log: {error}"));
         Err(io::Error::other(error))
-    }
-
-    fn tail(&self) -> RwLockReadGuard<'_, Tail> {
-        self.tail.read().unwrap_or_else(|_| unreachable!("no code under the tail's lock panics"))
-    }
-
-    fn tail_mut(&self) -> RwLockWriteGuard<'_, Tail> {
-        self.tail.write().unwrap_or_else(|_| unreachable!("no code under the tail's lock panics"))
     }
 }
 
@@ -218,23 +221,29 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             return Ok(());
         };
         let encoded: Vec<LogEntry> = entries.iter().map(encode_entry).collect();
-        self.tail_mut().push(&entries);
-        self.call(|responder| Request::Append(encoded, responder)).await?;
-        self.tail_mut().mark_durable(end);
-        callback.io_completed(Ok(()));
-        Ok(())
+        write(&self.tail).push(&entries);
+        let tail = self.tail.clone();
+        let complete = move |result: Result<(), &LogError>| {
+            if result.is_ok() {
+                write(&tail).mark_durable(end);
+            }
+            callback.io_completed(result.map_err(|error| io::Error::other(error.to_string())));
+        };
+        self.send(Request::Append(encoded, Box::new(complete))).await
     }
 
     async fn truncate_after(&mut self, last: Option<RaftLogId>) -> io::Result<()> {
         let from = last.map_or(0, |last| last.index + 1);
-        self.tail_mut().truncate_from(from);
-        self.call(|responder| Request::TruncateFrom(from, responder)).await
+        self.call(|responder| Request::TruncateFrom(from, responder)).await?;
+        // Only now have all earlier appends marked their entries as durable.
+        write(&self.tail).truncate_from(from);
+        Ok(())
     }
 
     async fn purge(&mut self, log_id: RaftLogId) -> io::Result<()> {
         self.wait_for_snapshot(log_id).await?;
-        self.tail_mut().purge_up_to(log_id);
-        self.call(|responder| Request::PurgeUpTo(log_id.into(), responder)).await
+        write(&self.tail).purge_up_to(log_id);
+        self.send(Request::PurgeUpTo(log_id.into())).await
     }
 }
 

@@ -311,7 +311,9 @@ async fn a_purge_waits_for_the_snapshot_that_covers_it() {
     let mut builder = harness.opened.machine.get_snapshot_builder().await;
     openraft::RaftSnapshotBuilder::build_snapshot(&mut builder).await.unwrap();
     purging.await.unwrap().unwrap();
-    assert_eq!(harness.calls.lock().unwrap().last().unwrap(), "purge 6");
+    // The log's thread answers after it has purged.
+    harness.opened.log.get_log_state().await.unwrap();
+    assert!(harness.calls.lock().unwrap().iter().any(|call| call == "purge 6"));
     assert_eq!(harness.opened.log.try_get_log_entries(..).await.unwrap(), entries(7..10));
 }
 
@@ -320,10 +322,7 @@ async fn a_failure_of_the_log_is_an_error_and_is_reported() {
     let mut harness = harness(LogStoreOptions::default());
     assert_eq!(harness.opened.failure.get(), None);
     harness.fails.store(1, Ordering::SeqCst);
-    assert!(
-        harness.opened.log.append(entries(0..1), IOFlushed::noop()).await.is_err(),
-        "it waits for the disk"
-    );
+    assert!(harness.opened.log.blocking_append(entries(0..1)).await.is_err(), "the callback gets the error");
     let why = harness.opened.failure.wait().await;
     assert!(why.contains("the disk is gone"), "{why}");
     assert!(harness.opened.log.save_vote(&RaftVote::new(9, VoterId::new(1, 1))).await.is_err());

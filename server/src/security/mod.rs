@@ -184,7 +184,7 @@ async fn log_in(
         listener_access.audit_login(host, mechanism, Err(&reason.into()));
         return Err(AccessDenial::MechanismDisabled(mechanism.name()));
     }
-    match listener_access.authenticate(authorization).await {
+    match listener_access.authenticate(host, authorization).await {
         Ok(login) => Ok(login),
         Err(refusal) if refusal.is_retriable() => Err(AccessDenial::Unavailable),
         Err(refusal) => {

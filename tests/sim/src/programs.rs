@@ -352,6 +352,7 @@ fn run_broker(
             listener_access,
             dialer: Dialer::default(),
             certificates: Arc::new(Vec::new),
+            control_runtime: None,
             diagnostics: Arc::new(|_| String::new()),
             fatal: Arc::new(move |reason, message| fatal(host, format!("{reason:?}: {message}"))),
         };

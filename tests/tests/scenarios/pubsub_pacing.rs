@@ -229,3 +229,31 @@ fn a_slow_subscriber_gets_its_partitions_in_turn() {
     }
     assert!(next.iter().all(|count| *count < 300), "{next:?}");
 }
+
+#[test]
+fn what_is_sent_to_a_stalled_subscriber_holds_up_only_one_partition() {
+    let cluster = with_backlog(&[], "1,1,1,1,1,1", 1000);
+    let api = Api::new(cluster.node(1).grpc);
+    complete(&api, async {
+        let mut stalled = open(&api, Join { member_id: "stalled".into(), ..join() }).await?;
+        let first = stalled.receive().await?;
+        let mut guessed = Vec::new();
+        while guessed.len() < 900 {
+            let delivery = stalled.receive().await?;
+            guessed.extend(delivery.records.iter().map(|_| delivery.partition));
+        }
+        assert_eq!(BTreeSet::from_iter(&guessed).len(), 1);
+        stalled.acknowledge(first.delivery_id);
+
+        // Three partitions are revoked, and the guess can be among them.
+        let mut new = open(&api, Join { member_id: "new".into(), ..join() }).await?;
+        let mut received = BTreeSet::new();
+        while received.len() < 2 {
+            let delivery = new.receive().await?;
+            received.insert(delivery.partition);
+            new.acknowledge(delivery.delivery_id);
+        }
+        assert!(!received.contains(&guessed[0]));
+        Ok(())
+    });
+}

@@ -36,6 +36,7 @@ mod mirror_cutover;
 mod mirror_records;
 mod move_commands;
 mod operator_commands;
+mod overload;
 mod pauses;
 mod pipes;
 mod point_in_time;

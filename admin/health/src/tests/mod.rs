@@ -1,5 +1,6 @@
 //! Clusters as they are asked about, and what is said of them.
 
+mod bottlenecks;
 mod clocks;
 mod gray_failures;
 mod healing;

@@ -74,7 +74,7 @@ pub struct BrokerMetrics {
     /// Bytes sent to replicas that a reassignment adds.
     pub moved_bytes: Counter,
     pub racks: RackTraffic,
-    /// Produce requests refused because a queue was full.
+    /// Produce requests refused because too many of a partition were waiting for their acknowledgement.
     pub refused_full_queue: Counter,
     /// Produce requests refused because a disk was full.
     pub refused_full_disk: Counter,
@@ -162,7 +162,7 @@ impl BrokerMetrics {
             self.racks.sample(),
             counter(
                 "vltava_broker_refused_full_queue_total",
-                "Produce requests refused because a queue was full.",
+                "Produce requests refused because too many of a partition were waiting for their acknowledgement.",
                 &self.refused_full_queue,
             ),
             counter(

@@ -92,12 +92,11 @@ pub struct BrokerOptions {
     pub controllers: Vec<String>,
     /// How many shard threads own partitions; at least one.
     pub shards: usize,
-    /// How many requests may wait in one shard's queue before further ones are refused.
+    /// How many requests may wait in one shard's queue before further ones wait for room.
     pub shard_queue: usize,
     /// `socket.request.max.bytes`: the largest request of a client, in bytes.
     pub max_request_bytes: usize,
-    /// `queued.max.request.bytes`: the memory for the requests of all Kafka clients, in bytes. Their
-    /// responses, and records received by gRPC, each get the same amount, and gRPC receive windows half of it.
+    /// `queued.max.request.bytes`, which sizes the [memory pools](vltava_node::memory_pools).
     pub queued_max_bytes: usize,
     /// The largest record batch, in bytes, whatever `max.message.bytes` of its topic says.
     pub max_batch_bytes: usize,
@@ -146,6 +145,8 @@ pub struct BrokerOptions {
     pub dialer: Dialer,
     /// The current expiry of the listeners' certificates.
     pub certificates: CertificateEnds,
+    /// Runs the session with the controller, so that clients cannot delay it. By default that is the caller's runtime.
+    pub control_runtime: Option<tokio::runtime::Handle>,
     /// Called on a fatal error.
     pub fatal: FatalHook,
 }

@@ -112,14 +112,14 @@ fn log_removals<'a>(local: NodeId, before: &Image, applied: impl Iterator<Item =
             followers = ?followers.nodes,
             partitions = followers.partitions.len(),
             first,
-            "shrinking the ISR: followers have stopped, stalled, or lag too far"
+            "shrinking the ISR: followers have stopped, stalled, lag too far, or have a far slower disk than the others"
         );
     }
     if let Some(first) = leader.first(before) {
         tracing::info!(
             partitions = leader.partitions.len(),
             first,
-            "stepping down as leader: this broker's disk is full or stalled, or too few followers keep up with it \
+            "stepping down as leader: this broker's disk is full, stalled or far slower than the others, or too few followers keep up with it \
              (replica.stall.time.max.ms)"
         );
     }

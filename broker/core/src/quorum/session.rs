@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
-use vltava_metadata::stored_epochs_to_proto;
+use vltava_metadata::{BrokerState as RegistrationState, stored_epochs_to_proto};
 use vltava_model::{Backoff, BrokerEpoch, ClusterId, ErrorCode, LevelRange, MetadataOffset, NodeId};
 use vltava_proto::status;
 use vltava_proto::v1::controller_client::ControllerClient;
@@ -28,7 +28,6 @@ use super::reconcile::FeedEvent;
 use super::round_trips::RoundTrips;
 use crate::channel::{self, MAX_MESSAGE_BYTES};
 use crate::clock::wall_ms;
-use crate::configs;
 use crate::controller_client::controller_channel::ControllerTarget;
 use crate::options::FatalReason;
 use crate::state::BrokerState;
@@ -62,7 +61,7 @@ pub async fn run(state: Arc<BrokerState>, feed: mpsc::Sender<FeedEvent>, mut con
     let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
     let max_term = AtomicU64::new(0);
     let mut reported = None;
-    let mut hang_detector = HangDetector::new(stall_max(&state));
+    let mut hang_detector = HangDetector::new(state.disk_call_limit());
     loop {
         wait_while_disk_hangs(&state, &mut hang_detector).await;
         let located = locator.locate(state.known_cluster_id()).await;
@@ -150,12 +149,8 @@ fn fatal_error(status: &Status) -> Option<(FatalReason, String)> {
 }
 
 fn check_disk(state: &BrokerState, hang_detector: &mut HangDetector) -> DiskStatus {
-    hang_detector.set_limit(stall_max(state));
+    hang_detector.set_limit(state.disk_call_limit());
     hang_detector.check(state.shard_calls.longest())
-}
-
-fn stall_max(state: &BrokerState) -> Duration {
-    Duration::from_millis(configs::cluster(&state.image(), &state.options).replica_stall_time_max_ms)
 }
 
 fn log_session_end(located: &ActiveController, status: &Status) {
@@ -244,7 +239,7 @@ async fn session(
                 if check_disk(state, hang_detector) == DiskStatus::Hung {
                     return Err(Status::unavailable("a disk of this broker does not respond"));
                 }
-                if last_message.elapsed() > timing.timeout {
+                if state.pauses.elapsed(last_message) > timing.timeout {
                     return Err(Status::unavailable("the controller sent nothing for broker.session.timeout.ms"));
                 }
                 send(&out, heartbeat(state, control, began, &round_trips))?;
@@ -365,6 +360,7 @@ fn heartbeat(
         unreachable_brokers: state.links.unreachable().into_iter().map(NodeId::get).collect(),
         stored_broker_epoch: state.directories.has_stored_epoch(epoch).then_some(epoch.get()),
         has_all_directories: state.directories.are_all_online(),
+        disks: state.report_paces(),
     })
 }
 
@@ -406,14 +402,18 @@ fn handle_message(
             Ok(())
         }
         controller_message::Message::Heartbeat(reply) => {
+            let image = state.image();
             let is_active = reply.state() == WireState::Active;
             if is_active {
                 // Once this broker is unfenced, its image has all brokers.
-                let image = state.image();
                 let has_vote = |node: NodeId| node == state.node_id || image.has_clock_vote(node);
                 let voters = image.brokers().filter(|broker| has_vote(broker.node_id)).count();
                 state.clock.update(state.node_id, &reply.clocks, voters);
             }
+            let is_listed = |node: NodeId| reply.paces.iter().any(|it| it.broker_id == node.get());
+            let is_live = |node| image.broker(node).is_some_and(|it| it.state != RegistrationState::Fenced);
+            let is_peer = |node| node != state.node_id && (is_live(node) || is_listed(node));
+            state.peer_disks.update(&reply.paces, std::time::Instant::now(), is_peer);
             state.set_active(is_active);
             state.controller_contact.set_voters(reply.voter_addresses);
             if reply.has_duplicate {

@@ -16,6 +16,9 @@ use super::kib;
 /// A response may have this size even if nothing is free.
 const RESPONSE_BYTES_MIN: usize = 32 << 10;
 
+/// The smallest share of a stream that has waited: one batch of the clients' default size.
+const SHARE_BYTES_MIN: usize = 1 << 20;
+
 /// The connections that have open calls, by their numbers.
 #[derive(Default)]
 pub(super) struct ConnectionAccounts(Mutex<BTreeMap<u64, Weak<ConnectionAccount>>>);
@@ -121,7 +124,12 @@ impl StreamMemory {
         let _turn = connection.turn.lock().await;
         loop {
             let released = connection.released.notified();
-            if let Some(permit) = self.take(bytes) {
+            // Any of the waiters may turn out not to be read, which delays the next ones. With smaller responses, more of
+            // them are found out at once.
+            let share = connection.responses.available_permits() * 1024
+                / 2
+                / connection.waiters.load(Ordering::SeqCst);
+            if let Some(permit) = self.take(bytes.min(share.max(SHARE_BYTES_MIN))) {
                 return permit;
             }
             released.await;
@@ -250,7 +258,7 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
-    use crate::request_memory::RequestMemory;
+    use crate::request_memory::ResponseMemory;
 
     const BATCH: usize = 1_000_000;
     const BUDGET: usize = 8 << 20;
@@ -261,18 +269,18 @@ mod tests {
         _permit: ResponsePermit,
     }
 
-    fn unsent(memory: &RequestMemory, connection: u64) -> Option<Unsent> {
+    fn unsent(memory: &ResponseMemory, connection: u64) -> Option<Unsent> {
         let stream = memory.stream(Some(connection));
         Some(Unsent { _permit: stream.try_acquire(BATCH)?, stream })
     }
 
-    fn fill(memory: &RequestMemory, connection: u64) -> Vec<Unsent> {
+    fn fill(memory: &ResponseMemory, connection: u64) -> Vec<Unsent> {
         (0..200).map_while(|_| unsent(memory, connection)).collect()
     }
 
     #[test]
     fn a_connection_leaves_half_of_the_memory_and_always_gets_one_batch() {
-        let memory = RequestMemory::new(BUDGET);
+        let memory = ResponseMemory::new(BUDGET, BUDGET);
         let held: Vec<_> = (0..6).map(|connection| fill(&memory, connection)).collect();
         assert_eq!(held.iter().map(Vec::len).collect::<Vec<_>>(), [4, 2, 1, 1, 1, 1]);
         drop(held);
@@ -281,7 +289,7 @@ mod tests {
 
     #[test]
     fn a_batch_counts_with_its_real_size() {
-        let memory = RequestMemory::new(BUDGET);
+        let memory = ResponseMemory::new(BUDGET, BUDGET);
         let large = memory.stream(Some(1)).try_acquire(1).unwrap().resized(2 * BUDGET);
         assert!(unsent(&memory, 1).is_none());
         assert!(unsent(&memory, 2).is_some());
@@ -291,7 +299,7 @@ mod tests {
 
     #[test]
     fn streams_wait_in_turn() {
-        let memory = RequestMemory::new(BUDGET);
+        let memory = ResponseMemory::new(BUDGET, BUDGET);
         let mut held = fill(&memory, 1);
         let streams = [(); 2].map(|()| memory.stream(Some(1)));
         let mut first = Box::pin(streams[0].acquire(BATCH));
@@ -307,8 +315,20 @@ mod tests {
     }
 
     #[test]
+    fn waiters_for_large_responses_share_the_memory() {
+        let memory = ResponseMemory::new(64 * BUDGET, 0);
+        let first = memory.stream(Some(1)).try_acquire(64 * BUDGET).unwrap();
+        let streams = [(); 100].map(|()| memory.stream(Some(1)));
+        let mut waiting = streams.each_ref().map(|stream| Box::pin(stream.acquire(2 * BUDGET)));
+        assert!(waiting.iter_mut().all(|it| it.now_or_never().is_none()));
+        drop(first);
+        let served = Vec::from_iter(waiting.into_iter().map_while(FutureExt::now_or_never));
+        assert!(served.len() > 50, "{}", served.len());
+    }
+
+    #[test]
     fn unread_streams_make_way_until_their_pool_is_full() {
-        let memory = RequestMemory::new(BUDGET);
+        let memory = ResponseMemory::new(BUDGET, BUDGET);
         let mut active = fill(&memory, 1);
         let mut stalled = Vec::new();
         assert!(active[0].stream.set_aside() && unsent(&memory, 1).is_none(), "nobody is waiting yet");

@@ -156,8 +156,8 @@ impl QueuedAppend {
     }
 }
 
-/// Validates a request and queues it at its shard; rejects it if the queue is full. Appends keep the order of
-/// the calls. `encoded` builds the batch once the partition is known to be here. It waits only for the
+/// Validates a request and queues it at its shard. Appends keep the order of the calls. `encoded` builds the batch
+/// once the partition is known to be here. It waits while the queue is full, for the
 /// validation of an unknown schema id, and before a new leader replaces a scheduled record.
 pub async fn begin(
     state: &Arc<BrokerState>,
@@ -166,21 +166,17 @@ pub async fn begin(
     encoded: impl FnOnce(i64) -> Result<Bytes, Refusal>,
     now: Instant,
 ) -> PendingAppend {
-    let queued = prepare(state, caller, append, TopicLimits::Apply, encoded, now).await.and_then(
-        |(queued, command)| {
-            queued.handle.send_batched(command, now).map_err(|full| {
-                state.metrics.refused_full_queue.add(1);
-                let message = format!("{full}: nothing was written, send it again later");
-                Refusal::new(ErrorCode::ThrottlingQuotaExceeded, message)
-            })?;
-            Ok(queued)
-        },
-    );
-    PendingAppend::new(queued)
+    match prepare(state, caller, append, TopicLimits::Apply, encoded, now).await {
+        Ok((queued, command)) => {
+            queued.handle.shard().send_batched(command, now).await;
+            PendingAppend::new(Ok(queued))
+        }
+        Err(invalid) => PendingAppend::new(Err(invalid)),
+    }
 }
 
-/// Like [`begin`], but waits while the shard's queue is full, which applies backpressure to a stream.
-pub async fn begin_with_backpressure(
+/// Like [`begin`], but wakes the shard at once, without waiting for the other requests of a burst.
+pub async fn begin_at_once(
     state: &Arc<BrokerState>,
     caller: &Caller,
     append: &Append<'_>,
@@ -190,7 +186,7 @@ pub async fn begin_with_backpressure(
     queue(prepare(state, caller, append, TopicLimits::Apply, encoded, now).await).await
 }
 
-/// Like [`begin_with_backpressure`], for records that the broker copies. They were checked against the topic's limits
+/// Like [`begin_at_once`], for records that the broker copies. They were checked against the topic's limits
 /// when their step began: if a repeated one were refused, nobody could tell whether the first was appended.
 pub async fn begin_copies(
     state: &Arc<BrokerState>,

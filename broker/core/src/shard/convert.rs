@@ -146,6 +146,7 @@ pub(super) fn settings(assign: &Assign) -> PartitionSettings {
         min_insync_racks: assign.config.min_insync_racks,
         racks: assign.racks.clone(),
         leaving: assign.leaving.clone(),
+        is_reassigning: !assign.image.adding.is_empty() || !assign.image.removing.is_empty(),
         stall_time_max: stall_max.min(lag_max),
         ..PartitionSettings::new(assign.config.min_insync_replicas, lag_max, durability)
     }

@@ -72,10 +72,10 @@ impl ShardHandle {
         }
     }
 
-    /// Like [`Self::send`], but the requests of a burst share one wake-up. Must be called on the runtime.
-    pub fn send_batched(&self, command: Command, now: Instant) -> Result<(), QueueFull> {
-        if let Err(SendError::Full(_)) = self.inner.queue.send_without_wake(command) {
-            return Err(QueueFull);
+    /// Like [`Self::send_waiting`], but the requests of a burst share one wake-up.
+    pub async fn send_batched(&self, command: Command, now: Instant) {
+        if let Err(SendError::Full(command)) = self.inner.queue.send_without_wake(command) {
+            return self.send_waiting(command).await;
         }
         let wake = lock(&self.inner.batching).on_request(now);
         match wake {
@@ -90,7 +90,6 @@ impl ShardHandle {
                 });
             }
         }
-        Ok(())
     }
 
     /// Queues a command that must not be lost, and waits while the queue is full. The wait is the
@@ -169,11 +168,6 @@ impl PartitionHandle {
         self.shard.send(command)
     }
 
-    /// As [`ShardHandle::send_batched`].
-    pub fn send_batched(&self, command: Command, now: Instant) -> Result<(), QueueFull> {
-        self.shard.send_batched(command, now)
-    }
-
     /// As [`ShardHandle::send_waiting`].
     pub async fn send_waiting(&self, command: Command) {
         self.shard.send_waiting(command).await;
@@ -187,6 +181,7 @@ impl PartitionHandle {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
+
     use vltava_model::DirectoryId;
     use vltava_threads::{Notifier, queue};
 
@@ -214,8 +209,12 @@ mod tests {
         let (queue, _commands) = queue::unbounded(&Notifier::new());
         let shard = ShardHandle::new(queue);
         let now = Instant::now();
-        let send =
-            || shard.send_batched(Command::DirectoryFailed { directory: DirectoryId::new(1) }, now).unwrap();
+        let send = || {
+            shard
+                .send_batched(Command::DirectoryFailed { directory: DirectoryId::new(1) }, now)
+                .now_or_never()
+                .unwrap()
+        };
         shard.relief().activate(now);
         shard.relief().take_wake();
         send();

@@ -4,6 +4,7 @@
 //! Only the reconciler writes the image and the partitions; everything else reads snapshots.
 
 pub mod consumed_offsets;
+mod disk_paces;
 pub mod schema_cache;
 pub mod verified_partitions;
 
@@ -26,11 +27,11 @@ use vltava_model::{
     BrokerEpoch, ClusterId, DirectoryId, ErrorCode, IncarnationId, MetadataOffset, NodeId, PartitionIndex,
     Refusal, TopicId, TopicPartition,
 };
-use vltava_transport::{ConnectionLimits, OpenConnections, WindowBudget};
+use vltava_threads::Pauses;
+use vltava_transport::{ConnectionLimits, OpenConnections};
 
 use crate::admission::{Admission, AdmissionPhase};
 use crate::batch_admission::{BatchAdmission, BatchSequence, TopicKey};
-use crate::channel::RequestWindows;
 use crate::client_metrics::ClientMetrics;
 use crate::clock::Clock;
 use crate::controller_client::contact::ControllerContact;
@@ -44,13 +45,16 @@ use crate::metrics::BrokerMetrics;
 use crate::metrics::topics::TopicMetrics;
 use crate::move_queue::MoveQueue;
 use crate::options::BrokerOptions;
+use crate::peer_disks::PeerDisks;
 use crate::peers::Peers;
+use crate::produce_window::ProduceWindow;
 use crate::registration::Registration;
 use crate::remote_store::RemoteStore;
 use crate::replication::follower::Followers;
-use crate::request_memory::RequestMemory;
+use crate::request_memory::BrokerMemory;
 use crate::shard::handle::PartitionHandle;
 use crate::shard_calls::ShardCalls;
+use crate::slow_writes::SlowWrites;
 
 /// All partitions that this broker holds.
 pub type Partitions = imbl::OrdMap<TopicPartition, PartitionHandle>;
@@ -75,14 +79,14 @@ vltava_model::send_and_sync! {
         pub connection_limits: ConnectionLimits,
         pub open_connections: OpenConnections,
         pub admission: Admission,
-        pub memory: RequestMemory,
-        /// For records that this broker relays between clients and leaders. If they shared `memory`, brokers whose
-        /// budgets are full of forwarded requests could not read each other's.
-        pub relay_memory: RequestMemory,
-        pub grpc_windows: Arc<WindowBudget>,
+        pub memory: BrokerMemory,
+        pub produce_window: ProduceWindow,
+        pub slow_writes: SlowWrites,
         /// The router for calls to other brokers.
         pub peers: Peers,
         pub links: Arc<Links>,
+        pub peer_disks: PeerDisks,
+        pub pauses: Pauses,
         /// Partitions led here that are known to be part of a transaction.
         pub verified_partitions: VerifiedPartitions,
         pub batch_admission: Mutex<BatchAdmission>,
@@ -131,7 +135,6 @@ impl BrokerState {
         let controller = Arc::new(ControllerChannel::default());
         let window = options.replica_window_bytes;
         let connection_limits = ConnectionLimits::new(options.connections_max);
-        let windows = RequestWindows::within(options.queued_max_bytes);
         let remote =
             options.tiering.clone().map(|tiering| RemoteStore::new(tiering, &options, directories.clone()));
         let state = Self {
@@ -145,9 +148,9 @@ impl BrokerState {
             connection_limits,
             open_connections: OpenConnections::default(),
             admission: Admission::default(),
-            memory: RequestMemory::new(options.queued_max_bytes),
-            relay_memory: RequestMemory::new(options.queued_max_bytes / 3),
-            grpc_windows: Arc::new(WindowBudget::new(windows.total, windows.stream)),
+            memory: BrokerMemory::new(options.queued_max_bytes),
+            produce_window: ProduceWindow::default(),
+            slow_writes: SlowWrites::default(),
             followers: Followers::new(
                 links.clone(),
                 registration.clone(),
@@ -158,6 +161,8 @@ impl BrokerState {
             registration,
             peers: Peers::new(options.node_id, options.dialer.clone(), image.clone(), links.clone()),
             links,
+            peer_disks: PeerDisks::default(),
+            pauses: Pauses::default(),
             verified_partitions: VerifiedPartitions::default(),
             batch_admission: Mutex::default(),
             consumed: ArcSwap::default(),

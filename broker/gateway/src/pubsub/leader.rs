@@ -76,8 +76,9 @@ impl PartitionLeader<'_> {
                 transaction: None,
                 client: ClientKind::Pipelining,
             };
-            let pending =
-                append::begin_with_backpressure(state, client, &append, |_| Ok(batch), Instant::now()).await;
+            let _admitted =
+                state.produce_window.admit(client.connection_number().unwrap_or(0), batch.len()).await;
+            let pending = append::begin_at_once(state, client, &append, |_| Ok(batch), Instant::now()).await;
             let result = pending.wait(state).await?;
             return Ok(StoredBatch {
                 base_offset: result.base_offset.ok_or_else(missing_offset)?,

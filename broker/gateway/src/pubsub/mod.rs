@@ -102,7 +102,7 @@ impl PubSub for PubSubService {
         let Some(Action::Join(join)) = inbound.message().await?.and_then(|first| first.action) else {
             return Err(status::invalid("the first message must be a join"));
         };
-        let memory = budgeted::memory(&self.state.relay_memory, &caller);
+        let memory = budgeted::memory(&self.state.memory.relay_responses, &caller);
         let subscriber = Subscriber::join(self.state.clone(), caller, join, &self.limits).await?;
         let member_id = subscriber.member_id().to_owned();
         let (out, deliveries) = mpsc::channel(1);

@@ -82,14 +82,14 @@ impl JobMemory {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
-    use vltava_broker_core::request_memory::RequestMemory;
+    use vltava_broker_core::request_memory::ResponseMemory;
 
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn a_worker_waits_for_the_unsent_jobs_of_its_connection_and_then_has_its_turn() {
         const BYTES: usize = 600_000;
-        let budget = RequestMemory::new(1 << 20);
+        let budget = ResponseMemory::new(1 << 20, 1 << 20);
         let mut first = JobMemory::new(budget.stream(Some(1)));
         let mut second = JobMemory::new(budget.stream(Some(1)));
         assert!(first.admit(BYTES));

@@ -73,7 +73,7 @@ impl Queue for QueueService {
         })?;
         let (out, responses) = mpsc::channel(OUT_QUEUE);
         let group = join.group_id.clone();
-        let memory = budgeted::memory(&self.state.relay_memory, &caller);
+        let memory = budgeted::memory(&self.state.memory.relay_responses, &caller);
         let worker = Worker::join(self.state.clone(), caller, memory.clone(), join, out)
             .await
             .map_err(from_refusal)?;

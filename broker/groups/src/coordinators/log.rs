@@ -147,8 +147,7 @@ impl StateLog {
             client: ClientKind::Pipelining,
         };
         let now = std::time::Instant::now();
-        append::begin_with_backpressure(&self.state, &Caller::node(), &append, |_| Ok(batch.build()), now)
-            .await
+        append::begin_at_once(&self.state, &Caller::node(), &append, |_| Ok(batch.build()), now).await
     }
 
     /// Waits until every in-sync replica has a batch.

@@ -23,10 +23,18 @@ pub enum Misplaced {
 }
 
 impl Misplaced {
-    /// Notes the changes between two images; `resized` has the names of topics that came or went.
+    /// Notes the changes between two images; `resized` has the names of topics that came or went. The deletion of
+    /// a topic whose name no other one has had moves nothing.
     pub fn note(&mut self, before: &Image, image: &Image, resized: &[Arc<str>]) {
-        let was_lost = |name: &Arc<str>| image.topics_once_named(name).next().is_some();
-        if image.has_other_deleted_topics_than(before) || resized.iter().any(was_lost) {
+        let is_contested = |name: &Arc<str>| {
+            let holder = image.topic_named(name).or_else(|| Some(image.last_deleted(name)?.0));
+            image.topics_once_named(name).any(|former| holder.is_none_or(|holder| holder.id != former.id))
+        };
+        let is_restored = |name: &Arc<str>| {
+            before.deleted_topics_named(name).any(|(topic, _)| image.topic(topic.id).is_some())
+        };
+        let deleted = image.deleted_topics_changed_since(before);
+        if resized.iter().chain(&deleted).any(is_contested) || deleted.iter().any(is_restored) {
             *self = Self::All;
         }
     }
@@ -85,12 +93,14 @@ mod tests {
         image: Image,
         groups: Coordinator,
         misplaced: Misplaced,
+        full_scans: usize,
     }
 
     impl Follower {
         fn apply(&mut self, records: &[MetadataRecord]) {
             let image = self.image.replayed(self.image.offset(), records).unwrap();
             self.misplaced.note(&self.image, &image, &image.topics_resized_since(&self.image));
+            self.full_scans += usize::from(matches!(self.misplaced, Misplaced::All));
             let mut output = Output::default();
             self.misplaced.resolve(&mut self.groups, &image, &mut output);
             self.groups.delete_obsolete_offsets(|key, at| is_obsolete(&image, key, at), &mut output);
@@ -132,11 +142,13 @@ mod tests {
     #[test]
     fn offsets_follow_their_topic_and_go_only_when_it_is_purged() {
         let groups = Coordinator::new(Arc::default());
-        let mut follower = Follower { image: Image::empty(), groups, misplaced: Misplaced::All };
+        let mut follower =
+            Follower { image: Image::empty(), groups, misplaced: Misplaced::All, full_scans: 0 };
         follower.apply(&[record::cluster(ClusterId::new(5)), record::level(Level::HIGHEST)]);
         follower.create_and_commit(OLD, 70);
         follower.delete(OLD);
         assert_eq!(follower.offsets(), (String::new(), 1));
+        assert_eq!(follower.full_scans, 1, "only loading has visited all offsets");
         follower.create_and_commit(NEW, 3);
         assert_eq!(follower.offsets(), ("orders=3".into(), 2));
         follower.delete(NEW);

@@ -103,8 +103,15 @@ fn rewinds_offset(
 
 /// Why the changes of one request must be rolled back instead of appended.
 fn rejection(changes: &[Record], record_max: usize) -> Option<ErrorCode> {
-    if changes.iter().any(|record| record.size() > record_max) {
-        // The log would reject the record, and all others in the same append.
+    // The log would reject such a record, and all others in the same append.
+    if let Some(record) = changes.iter().find(|record| record.size() > record_max) {
+        if let Some(left_out) = client_log::admit(Ipv4Addr::UNSPECIFIED.into()) {
+            tracing::warn!(
+                group = %record.group(), bytes = record.size(), max_bytes = record_max,
+                "a request was refused because the group's state is too large to store: use group.protocol=consumer, \
+                 or fewer members or topics{left_out}"
+            );
+        }
         return Some(ErrorCode::InvalidRequest);
     }
     let refusal = Refusal::broken_invariant(changes.iter().find_map(Record::violation)?);

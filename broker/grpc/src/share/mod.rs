@@ -55,7 +55,7 @@ impl ShareGroup for ShareGroupService {
         request: Request<Streaming<ShareConsumeRequest>>,
     ) -> Result<Response<Self::ConsumeStream>, Status> {
         let caller = caller_of(&request);
-        let memory = budgeted::memory(&self.queues.state.memory, &caller);
+        let memory = budgeted::memory(&self.queues.state.memory.responses, &caller);
         let events =
             stream::serve(&self.queues, &self.sessions, caller, memory.clone(), request.into_inner()).await?;
         let responses = ReceiverStream::new(events).map(|budgeted| {

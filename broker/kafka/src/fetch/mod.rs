@@ -212,7 +212,7 @@ async fn wait_for_records(
     let mut permit = None;
     let mut granted = 0;
     let mut grant = |bytes| {
-        granted = context.state.memory.take_for_records(bytes, &mut permit);
+        granted = context.state.memory.responses.take_for_records(bytes, &mut permit);
         granted
     };
     // A request quota must include the time for reading, and the throttle time precedes the records.

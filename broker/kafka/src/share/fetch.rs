@@ -145,7 +145,7 @@ async fn acquire(context: &Context, session: &ShareSession, limits: FetchLimits,
     // The cast saturates.
     let bytes = limits.bytes.min(MAX_BYTES).min(burst.map_or(MAX_BYTES, |most| most as usize));
     let mut permit = None;
-    let grant = |bytes| Some(context.state.memory.take_for_records(bytes, &mut permit));
+    let grant = |bytes| Some(context.state.memory.responses.take_for_records(bytes, &mut permit));
     let results = session.fetch(&context.caller, FetchLimits { bytes, ..limits }, grant).await;
     let mut bytes = 0;
     for (partition, result) in results {

@@ -46,7 +46,9 @@ impl Backup for BackupService {
         let (state, caller, request) = (&self.state, caller_of(&request), request.into_inner());
         quotas::wait(&caller, QuotaKey::ConsumerByteRate).await;
         let max_bytes = quotas::limit_to_burst(&caller, fetch::max_bytes(request.max_bytes));
-        let permit = budgeted::memory(&state.memory, &caller).acquire(fetch::reserved_bytes(max_bytes)).await;
+        let permit = budgeted::memory(&state.memory.responses, &caller)
+            .acquire(fetch::reserved_bytes(max_bytes))
+            .await;
         let grant = || permit.bytes().min(max_bytes);
         let exported =
             partitions::export(state, &caller, &request, grant).await.map_err(status::from_refusal)?;
@@ -84,6 +86,6 @@ async fn import_batches(
 ) -> Result<ImportBatchesResponse, Refusal> {
     quotas::wait(caller, QuotaKey::ProducerByteRate).await;
     quotas::record_bytes(caller, QuotaKey::ProducerByteRate, request.batches.len());
-    let _permit = state.memory.acquire_for_grpc_records(request.batches.len()).await;
+    let _permit = state.memory.grpc_records.acquire(request.batches.len()).await;
     import::import_batches(state, caller, request).await
 }

@@ -36,6 +36,7 @@ pub mod batch;
 #[doc(hidden)]
 pub mod branches;
 pub mod configs;
+mod disk_pace;
 pub mod durations;
 pub mod epochs;
 pub mod error;
@@ -67,6 +68,8 @@ mod testing;
 
 pub use address::Address;
 pub use backoff::Backoff;
+#[doc(hidden)]
+pub use disk_pace::DiskPace;
 pub use error::{ErrorClass, ErrorCode};
 pub use ids::*;
 pub use level::{Level, LevelRange};

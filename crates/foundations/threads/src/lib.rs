@@ -24,9 +24,13 @@ mod lock;
 mod notifier;
 #[cfg(feature = "runtime")]
 mod offload;
+#[cfg(feature = "runtime")]
+mod pauses;
 #[cfg_attr(not(target_os = "linux"), path = "preemptible_fallback.rs")]
 mod preemptible;
 pub mod queue;
+#[cfg(feature = "runtime")]
+mod side_runtime;
 mod simulator;
 mod thread;
 #[cfg(feature = "runtime")]
@@ -39,7 +43,11 @@ pub use lock::{lock, read, write};
 pub use notifier::Notifier;
 #[cfg(feature = "runtime")]
 pub use offload::{OffloadHandle, joined, offload, offload_waiting};
+#[cfg(feature = "runtime")]
+pub use pauses::Pauses;
 pub use preemptible::{make_thread_preemptible, run_preemptible};
+#[cfg(feature = "runtime")]
+pub use side_runtime::{SideRuntime, join_next};
 pub use simulator::{Simulator, WakeReason, install, simulator};
 pub use thread::{JoinError, JoinHandle, spawn};
 #[cfg(feature = "runtime")]

@@ -45,19 +45,30 @@ pub(crate) const OVERHEAD_BYTES: usize = 200;
 pub(crate) const PARTITION_BYTES: usize = 30;
 
 impl Record {
+    pub fn group(&self) -> &GroupId {
+        match self {
+            Self::PendingOffset { group, .. }
+            | Self::Offset { group, .. }
+            | Self::Group { group, .. }
+            | Self::Consumer { group, .. }
+            | Self::Share { group, .. }
+            | Self::Streams { group, .. } => group,
+        }
+    }
+
     /// The estimated size in bytes, erring on the high side.
     pub fn size(&self) -> usize {
-        let (group, size) = match self {
-            Self::PendingOffset { group, key, value, .. } => (group, key.topic.len() + value.metadata.len()),
-            Self::Offset { group, key, value } => {
-                (group, key.topic.len() + value.as_ref().map_or(0, |value| value.metadata.len()))
+        let size = match self {
+            Self::PendingOffset { key, value, .. } => key.topic.len() + value.metadata.len(),
+            Self::Offset { key, value, .. } => {
+                key.topic.len() + value.as_ref().map_or(0, |value| value.metadata.len())
             }
-            Self::Group { group, value } => (group, value.as_ref().map_or(0, GroupRecord::size)),
-            Self::Consumer { group, fact } => (group, fact.size()),
-            Self::Share { group, fact } => (group, fact.size()),
-            Self::Streams { group, fact } => (group, fact.size()),
+            Self::Group { value, .. } => value.as_ref().map_or(0, GroupRecord::size),
+            Self::Consumer { fact, .. } => fact.size(),
+            Self::Share { fact, .. } => fact.size(),
+            Self::Streams { fact, .. } => fact.size(),
         };
-        OVERHEAD_BYTES + group.as_str().len() + size
+        OVERHEAD_BYTES + self.group().as_str().len() + size
     }
 
     /// The first invariant that it breaks. It is checked before the record is appended, and never when it is replayed.

@@ -10,6 +10,7 @@ use crate::event::{
     AppendStatus, Assignment, Durability, PartitionSettings, ProposalId, ReplicaIdentity, RequestToken,
 };
 use crate::offsets::LogState;
+use crate::pace::Paces;
 
 /// Everything of a step but the role itself.
 pub(crate) struct Context<'a> {
@@ -20,6 +21,7 @@ pub(crate) struct Context<'a> {
     pub(crate) append_status: AppendStatus,
     pub(crate) proposals: &'a mut u64,
     pub(crate) now: Time,
+    pub(crate) paces: &'a Paces,
     pub(crate) effects: &'a mut Vec<Effect>,
 }
 

@@ -113,14 +113,16 @@ pub struct PartitionSettings {
     pub min_insync: u32,
     /// `min.insync.racks`.
     pub min_insync_racks: u32,
-    /// The racks of the replicas; needed only if `min_insync_racks` is above 1.
+    /// The racks of the replicas.
     pub racks: BrokerRacks,
     /// The replicas that are in the ISR only while it needs them (`drained.leave.isr`).
     pub leaving: Vec<NodeId>,
+    /// A reassignment waits for its replicas to be in sync, so none is left out for being slow.
+    pub is_reassigning: bool,
     /// `replica.lag.time.max.ms`: how long a follower may lag before it leaves the ISR.
     pub lag_time_max: Duration,
     /// `replica.stall.time.max.ms`: how long a lagging follower may make no progress, while records wait for
-    /// it, before it leaves the ISR.
+    /// it, before it leaves the ISR. This and `lag_time_max` grow while its peers are slow too.
     pub stall_time_max: Duration,
     /// What counts as replicated.
     pub durability: Durability,
@@ -143,6 +145,7 @@ impl PartitionSettings {
             min_insync_racks: 1,
             racks: BrokerRacks::NONE,
             leaving: Vec::new(),
+            is_reassigning: false,
             lag_time_max,
             stall_time_max: lag_time_max,
             durability,

@@ -25,6 +25,8 @@ use crate::stall_detector::StallDetector;
 /// The high watermark waits for a follower that lags by no more than this, so that it can join the ISR.
 const JOIN_WINDOW: Duration = Duration::from_millis(500);
 
+const REJOIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
 #[derive(Debug)]
 pub(crate) struct Leader {
     epoch: LeaderEpoch,
@@ -38,6 +40,8 @@ pub(crate) struct Leader {
     pub(crate) stall: StallDetector,
     /// When `review` last ran: timers up to then have been handled, or wait for another event.
     reviewed_at: Time,
+    /// Whether a slow follower was kept out of the ISR then. No event reports that it has recovered.
+    holds_back_follower: bool,
     /// Requests waiting for the high watermark.
     uncommitted: AckQueue,
     /// Requests waiting for this broker's own sync.
@@ -66,6 +70,7 @@ impl Leader {
             successors: Successors::default(),
             stall: StallDetector::new(ctx.now),
             reviewed_at: ctx.now,
+            holds_back_follower: false,
             uncommitted: AckQueue::default(),
             unsynced: AckQueue::default(),
         };
@@ -361,7 +366,8 @@ impl Leader {
             .filter(is_unhandled);
         let backoff = Some(self.isr.backoff_until()).filter(is_unhandled);
         let change = self.isr.next_tick(settings.proposal_timeout);
-        acks.into_iter().flatten().chain(lagging).chain(backoff).chain(change).min()
+        let rejoin = self.holds_back_follower.then(|| self.reviewed_at.after(REJOIN_CHECK_INTERVAL));
+        acks.into_iter().flatten().chain(lagging).chain(rejoin).chain(backoff).chain(change).min()
     }
 
     /// Re-evaluates everything that depends on followers, metadata or time.
@@ -370,19 +376,40 @@ impl Leader {
         self.advance_watermark(ctx);
         self.detect_stalls(ctx);
         self.update_isr(ctx);
+        let is_held_back = |(node, remote): (&NodeId, &RemoteReplica)| {
+            !self.isr.committed().contains(node)
+                && remote.subscription().is_some()
+                && self.is_held_back(ctx, *node)
+        };
+        self.holds_back_follower = self.remotes.iter().any(is_held_back);
     }
 
     /// Checks which replicas make no progress while records wait for them.
     fn detect_stalls(&mut self, ctx: &Context) {
         let offsets = *ctx.log.offsets();
         let durability = ctx.durability();
-        let stall = ctx.settings.stall_time_max;
-        let has_uncommitted = offsets.high_watermark < offsets.log_end;
-        self.stall.check(has_uncommitted && offsets.replicated(durability) < offsets.log_end, stall, ctx.now);
-        for remote in self.remotes.values_mut() {
-            let is_behind =
-                remote.replicated(durability).is_none_or(|replicated| replicated < offsets.log_end);
-            remote.stall.check(has_uncommitted && is_behind, stall, ctx.now);
+        let stall_max = ctx.settings.stall_time_max;
+        let is_awaited = |replicated: Option<Offset>| {
+            offsets.high_watermark < offsets.log_end && replicated < Some(offsets.log_end)
+        };
+        if self.stall.is_overdue(is_awaited(Some(offsets.replicated(durability))), stall_max, ctx.now) {
+            let limit = self.stall_limit(ctx, ctx.local.node);
+            self.stall.check(ctx.paces.progressed_at(ctx.local.directory, durability), limit, ctx.now);
+        } else {
+            self.stall.clear();
+        }
+        // It does not allocate unless one is overdue.
+        let mut overdue = Vec::new();
+        for (node, remote) in &mut self.remotes {
+            match remote.stall.is_overdue(is_awaited(remote.replicated(durability)), stall_max, ctx.now) {
+                true => overdue.push(*node),
+                false => remote.stall.clear(),
+            }
+        }
+        for node in overdue {
+            let limit = self.stall_limit(ctx, node);
+            let remote = self.remotes.get_mut(&node).expect("it was just found");
+            remote.check_stall(ctx.paces, durability, limit, ctx.now);
         }
     }
 

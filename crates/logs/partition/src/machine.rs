@@ -13,6 +13,7 @@ use crate::event::{
 use crate::follower::{Follower, NOT_LEADER};
 use crate::leader::Leader;
 use crate::offsets::{LogState, Offsets, StoredWatermark};
+use crate::pace::Paces;
 
 /// One replica of one partition. See the crate's documentation for the duties of the caller.
 #[derive(Debug)]
@@ -32,6 +33,13 @@ pub(crate) enum Role {
     Leader(Box<Leader>),
     Follower(Follower),
     Failed,
+}
+
+/// What comes with an event.
+struct Step<'a> {
+    now: Time,
+    paces: &'a Paces,
+    effects: &'a mut Vec<Effect>,
 }
 
 impl Partition {
@@ -54,12 +62,12 @@ impl Partition {
     ///
     /// # Panics
     /// If an invariant is broken: a bug here, or a caller that violates its duties.
-    pub fn step(&mut self, event: Event, now: Time, effects: &mut Vec<Effect>) {
+    pub fn step(&mut self, event: Event, now: Time, paces: &Paces, effects: &mut Vec<Effect>) {
         let offsets = *self.log.offsets();
         let role = self.role();
         let generation = self.log.position().generation;
         let is_reopened = matches!(event, Event::LogReopened(_));
-        self.dispatch(event, now, effects);
+        self.dispatch(event, &mut Step { now, paces, effects });
         let after = *self.log.offsets();
         after.check();
         if self.log.position().generation == generation {
@@ -99,69 +107,69 @@ impl Partition {
         self.role = Role::Idle;
     }
 
-    fn dispatch(&mut self, event: Event, now: Time, effects: &mut Vec<Effect>) {
+    fn dispatch(&mut self, event: Event, step: &mut Step) {
         if matches!(self.role, Role::Failed) {
-            refuse_all(event, effects);
+            refuse_all(event, step.effects);
             return;
         }
         match event {
-            Event::Assigned(assignment) => self.on_assigned(assignment, now, effects),
+            Event::Assigned(assignment) => self.on_assigned(assignment, step),
             Event::Configured(settings) => {
                 self.settings = settings;
-                self.refresh(now, effects);
+                self.refresh(step);
             }
             Event::LogReopened(log) => {
                 self.log.reopen(log);
-                self.with_role(now, effects, |ctx, role| match role {
+                self.with_role(step, |ctx, role| match role {
                     Role::Leader(leader) => leader.on_reopened(ctx),
                     Role::Follower(follower) => follower.on_reopened(ctx),
                     Role::Idle | Role::Failed => {}
                 });
             }
             Event::StorageFailed if seeded(SeededBug::GoesOnAfterFailure) => {}
-            Event::StorageFailed => self.on_storage_failed(now, effects),
+            Event::StorageFailed => self.on_storage_failed(step),
             Event::AppendStatusChanged(append_status) => {
                 self.append_status = append_status;
-                self.with_role(now, effects, |ctx, role| match role {
+                self.with_role(step, |ctx, role| match role {
                     Role::Leader(leader) => leader.review(ctx),
                     Role::Follower(follower) => follower.on_append_status_changed(ctx),
                     Role::Idle | Role::Failed => {}
                 });
             }
-            Event::IsrResponse { proposal, outcome } => self.on_isr_response(proposal, outcome, now, effects),
-            Event::Isolated => self.with_role(now, effects, |ctx, role| {
+            Event::IsrResponse { proposal, outcome } => self.on_isr_response(proposal, outcome, step),
+            Event::Isolated => self.with_role(step, |ctx, role| {
                 if let Role::Leader(leader) = role {
                     leader.fail_pending(ctx, NOT_LEADER);
                 }
             }),
             Event::LogStartMoved { log_start } => self.log.advance_start(log_start),
-            Event::DeleteRecords { token, before } => self.delete_records(token, before, now, effects),
+            Event::DeleteRecords { token, before } => self.delete_records(token, before, step),
             Event::Durable(up_to) => {
                 if self.log.mark_durable(up_to) {
-                    self.with_role(now, effects, |ctx, role| match role {
+                    self.with_role(step, |ctx, role| match role {
                         Role::Leader(leader) => leader.on_durable(ctx),
                         Role::Follower(follower) => follower.on_durable(ctx),
                         Role::Idle | Role::Failed => {}
                     });
                 }
             }
-            Event::Tick => self.with_role(now, effects, |ctx, role| match role {
+            Event::Tick => self.with_role(step, |ctx, role| match role {
                 Role::Leader(leader) => leader.tick(ctx),
                 Role::Follower(follower) => follower.tick(ctx),
                 Role::Idle | Role::Failed => {}
             }),
-            other if other.is_for_leader() => self.dispatch_to_leader(other, now, effects),
-            other => self.dispatch_to_follower(&other, now, effects),
+            other if other.is_for_leader() => self.dispatch_to_leader(other, step),
+            other => self.dispatch_to_follower(&other, step),
         }
     }
 
-    fn dispatch_to_leader(&mut self, event: Event, now: Time, effects: &mut Vec<Effect>) {
+    fn dispatch_to_leader(&mut self, event: Event, step: &mut Step) {
         let is_leader = matches!(self.role, Role::Leader(_));
         if !is_leader {
-            refuse(event, NOT_LEADER, effects);
+            refuse(event, NOT_LEADER, step.effects);
             return;
         }
-        self.with_role(now, effects, |ctx, role| {
+        self.with_role(step, |ctx, role| {
             let Role::Leader(leader) = role else { return };
             match &event {
                 Event::Produce(produce) => leader.produce(ctx, produce),
@@ -177,8 +185,8 @@ impl Partition {
         });
     }
 
-    fn dispatch_to_follower(&mut self, event: &Event, now: Time, effects: &mut Vec<Effect>) {
-        self.with_role(now, effects, |ctx, role| {
+    fn dispatch_to_follower(&mut self, event: &Event, step: &mut Step) {
+        self.with_role(step, |ctx, role| {
             let Role::Follower(follower) = role else { return };
             match *event {
                 Event::LeaderData(ref data) => follower.on_data(ctx, data),
@@ -202,7 +210,7 @@ impl Partition {
     }
 
     /// Runs `act` on the role; does nothing before the first assignment.
-    fn with_role(&mut self, now: Time, effects: &mut Vec<Effect>, act: impl FnOnce(&mut Context, &mut Role)) {
+    fn with_role(&mut self, step: &mut Step, act: impl FnOnce(&mut Context, &mut Role)) {
         let Some(assignment) = &self.assignment else { return };
         let mut ctx = Context {
             local: self.local,
@@ -211,14 +219,15 @@ impl Partition {
             log: &mut self.log,
             append_status: self.append_status,
             proposals: &mut self.proposals,
-            now,
-            effects,
+            now: step.now,
+            paces: step.paces,
+            effects: step.effects,
         };
         act(&mut ctx, &mut self.role);
     }
 
-    fn refresh(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        self.with_role(now, effects, |ctx, role| {
+    fn refresh(&mut self, step: &mut Step) {
+        self.with_role(step, |ctx, role| {
             if let Role::Leader(leader) = role {
                 leader.refresh(ctx);
             }
@@ -227,14 +236,14 @@ impl Partition {
 
     /// Applies metadata from the feed. Its eligible replicas are always the newest; its partition state is
     /// ignored if a response of the controller was newer.
-    fn on_assigned(&mut self, new: Assignment, now: Time, effects: &mut Vec<Effect>) {
+    fn on_assigned(&mut self, new: Assignment, step: &mut Step) {
         match &mut self.assignment {
             Some(known) if new.state.partition_epoch <= known.state.partition_epoch => {
                 known.eligible = new.eligible;
-                self.refresh(now, effects);
+                self.refresh(step);
             }
             _ => {
-                self.apply_state(new.state, Some(new.eligible), now, effects);
+                self.apply_state(new.state, Some(new.eligible), step);
             }
         }
     }
@@ -244,13 +253,12 @@ impl Partition {
         &mut self,
         state: PartitionState,
         eligible: Option<Vec<(NodeId, BrokerEpoch)>>,
-        now: Time,
-        effects: &mut Vec<Effect>,
+        step: &mut Step,
     ) -> bool {
         let known_epoch = self.assignment.as_ref().map(|known| known.state.leader_epoch);
         let logged = self.log.epochs().latest();
         if let Some(newer) = known_epoch.max(logged).filter(|newer| *newer > state.leader_epoch) {
-            effects.push(Effect::Alarm(Alarm::MetadataOlderThanLog {
+            step.effects.push(Effect::Alarm(Alarm::MetadataOlderThanLog {
                 assigned: state.leader_epoch,
                 logged: newer,
             }));
@@ -263,13 +271,13 @@ impl Partition {
         if !keeps_role {
             // The old role emits its last effects under the old assignment.
             self.assignment = before;
-            self.leave_role(NOT_LEADER, now, effects);
+            self.leave_role(NOT_LEADER, step);
         }
         self.assignment = Some(Assignment { state, eligible });
         if keeps_role {
-            self.refresh(now, effects);
+            self.refresh(step);
         } else {
-            self.enter_role(target, now, effects);
+            self.enter_role(target, step);
         }
         true
     }
@@ -291,16 +299,16 @@ impl Partition {
         }
     }
 
-    fn leave_role(&mut self, code: ErrorCode, now: Time, effects: &mut Vec<Effect>) {
-        self.with_role(now, effects, |ctx, role| match std::mem::replace(role, Role::Idle) {
+    fn leave_role(&mut self, code: ErrorCode, step: &mut Step) {
+        self.with_role(step, |ctx, role| match std::mem::replace(role, Role::Idle) {
             Role::Leader(leader) => leader.end(ctx, code),
             Role::Follower(follower) => follower.end(ctx),
             Role::Idle | Role::Failed => {}
         });
     }
 
-    fn enter_role(&mut self, target_role: TargetRole, now: Time, effects: &mut Vec<Effect>) {
-        self.with_role(now, effects, |ctx, role| {
+    fn enter_role(&mut self, target_role: TargetRole, step: &mut Step) {
+        self.with_role(step, |ctx, role| {
             *role = match target_role {
                 TargetRole::Idle => Role::Idle,
                 TargetRole::Leader => Role::Leader(Box::new(Leader::begin(ctx))),
@@ -309,44 +317,32 @@ impl Partition {
         });
     }
 
-    fn on_storage_failed(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        self.leave_role(ErrorCode::KafkaStorageError, now, effects);
+    fn on_storage_failed(&mut self, step: &mut Step) {
+        self.leave_role(ErrorCode::KafkaStorageError, step);
         self.role = Role::Failed;
     }
 
-    fn on_isr_response(
-        &mut self,
-        proposal: ProposalId,
-        outcome: IsrOutcome,
-        now: Time,
-        effects: &mut Vec<Effect>,
-    ) {
+    fn on_isr_response(&mut self, proposal: ProposalId, outcome: IsrOutcome, step: &mut Step) {
         if let IsrOutcome::Applied(state) = &outcome {
             let known = self.assignment.as_ref().map(|known| known.state.partition_epoch);
             if known.is_none_or(|known| state.partition_epoch > known) {
-                self.apply_state(state.clone(), None, now, effects);
+                self.apply_state(state.clone(), None, step);
                 return;
             }
         }
-        self.with_role(now, effects, |ctx, role| {
+        self.with_role(step, |ctx, role| {
             if let Role::Leader(leader) = role {
                 leader.on_isr_failed(ctx, proposal, &outcome);
             }
         });
     }
 
-    fn delete_records(
-        &mut self,
-        token: RequestToken,
-        before: Option<Offset>,
-        now: Time,
-        effects: &mut Vec<Effect>,
-    ) {
+    fn delete_records(&mut self, token: RequestToken, before: Option<Offset>, step: &mut Step) {
         if !matches!(self.role, Role::Leader(_)) {
-            effects.push(Effect::Ack { token, result: Err(NOT_LEADER) });
+            step.effects.push(Effect::Ack { token, result: Err(NOT_LEADER) });
             return;
         }
-        self.with_role(now, effects, |ctx, role| {
+        self.with_role(step, |ctx, role| {
             if matches!(role, Role::Leader(leader) if leader.is_handing_over(ctx)) {
                 ctx.refuse(token, NOT_LEADER);
                 return;

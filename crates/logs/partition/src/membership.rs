@@ -14,12 +14,12 @@ use crate::isr::Members;
 use crate::leader::Leader;
 use crate::remote::RemoteReplica;
 
-/// A leaving replica never leaves the leader as the only in-sync replica, whatever `min.insync.replicas` allows.
+/// A leaving or slow replica never leaves the leader as the only in-sync replica, whatever `min.insync.replicas` allows.
 const STAYING_MEMBERS_MIN: usize = 2;
 
 impl Leader {
     /// Whether a follower may join the ISR once its log is long enough: it is subscribed with its current
-    /// broker epoch, and is not fenced, shutting down or an unneeded leaving replica.
+    /// broker epoch, and is not fenced, shutting down, or an unneeded leaving or slow replica.
     pub(crate) fn may_join(&self, ctx: &Context, node: NodeId, remote: &RemoteReplica) -> bool {
         let subscribed = remote.identity().map(|identity| identity.broker_epoch);
         let is_current = subscribed == ctx.eligible(node) || seeded(SeededBug::JoinsUnderUnseenRegistration);
@@ -27,26 +27,60 @@ impl Leader {
             && is_current
             && remote.subscription().is_some()
             && !self.is_free_to_leave(ctx, node)
+            && !self.is_held_back(ctx, node)
     }
 
     /// Whether a follower is a leaving replica, and the ISR has enough working members without leaving replicas.
     fn is_free_to_leave(&self, ctx: &Context, node: NodeId) -> bool {
-        let leaving = &ctx.settings.leaving;
-        if !leaving.contains(&node) {
-            return false;
-        }
-        let working = self.isr.committed().iter().copied().filter(|member| {
+        ctx.settings.leaving.contains(&node)
+            && self.members_without(ctx, node, &|member| !self.is_leaving(ctx, member)).is_some()
+    }
+
+    /// Whether a follower leaves as soon as it can, so that no other one may count on it.
+    pub(crate) fn is_leaving(&self, ctx: &Context, node: NodeId) -> bool {
+        self.remotes.contains_key(&node) && ctx.settings.leaving.contains(&node)
+    }
+
+    /// The other members that work and are better than `node`, if they are enough.
+    pub(crate) fn members_without(
+        &self,
+        ctx: &Context,
+        node: NodeId,
+        is_better: &dyn Fn(NodeId) -> bool,
+    ) -> Option<Vec<NodeId>> {
+        let is_working = |member: &NodeId| {
             ctx.eligible(*member).is_some()
                 && match self.remotes.get(member) {
-                    Some(remote) => !leaving.contains(member) && is_keeping_up(ctx, remote),
+                    Some(remote) => self.is_keeping_up(ctx, *member, remote),
                     None => !self.cannot_lead(ctx),
                 }
-        });
-        working.clone().count() >= STAYING_MEMBERS_MIN && ctx.is_enough(working)
+        };
+        let others =
+            self.isr.committed().iter().copied().filter(|member| *member != node && is_better(*member));
+        let working: Vec<_> = others.filter(is_working).collect();
+        (working.len() >= STAYING_MEMBERS_MIN && ctx.is_enough(working.iter().copied())).then_some(working)
+    }
+
+    fn is_keeping_up(&self, ctx: &Context, node: NodeId, remote: &RemoteReplica) -> bool {
+        let is_caught_up =
+            |within| remote.is_caught_up(ctx.durability(), ctx.log.offsets().log_end, ctx.now, within);
+        !remote.is_suspended()
+            && !remote.stall.has_stalled(ctx.now)
+            && (is_caught_up(ctx.settings.lag_time_max)
+                || (!ctx.paces.disks.is_empty() && is_caught_up(self.stall_limit(ctx, node))))
     }
 
     fn cannot_lead(&self, ctx: &Context) -> bool {
         ctx.append_status == AppendStatus::Blocked || self.stall.has_stalled(ctx.now)
+    }
+
+    /// Whether this broker's disk has stalled on records that a member has stored.
+    fn is_outrun(&self, ctx: &Context) -> bool {
+        let own = Some(ctx.log.offsets().replicated(ctx.durability()));
+        let is_ahead = |(node, remote): (&NodeId, &RemoteReplica)| {
+            self.isr.committed().contains(node) && remote.replicated(ctx.durability()) > own
+        };
+        self.stall.has_stalled(ctx.now) && self.remotes.iter().any(is_ahead)
     }
 
     /// Proposes the next change of the ISR, or retries the pending one.
@@ -82,13 +116,16 @@ impl Leader {
     }
 
     /// The ISR to propose, if it differs from the committed one. In order of priority: remove ineligible
-    /// members and unneeded leaving replicas, add all that can join, remove those that don't keep up. Adding comes first
-    /// so that the ISR is never smaller than necessary.
+    /// members and unneeded leaving or slow replicas, add all that can join, remove those that don't keep up. Adding comes
+    /// first so that the ISR is never smaller than necessary.
     fn target_isr(&self, ctx: &Context) -> Option<Members> {
         let local = ctx.local.node;
         let committed = self.isr.committed();
         let stays = |node: NodeId| {
-            node == local || (ctx.eligible(node).is_some() && !self.is_free_to_leave(ctx, node))
+            node == local
+                || (ctx.eligible(node).is_some()
+                    && !self.is_free_to_leave(ctx, node)
+                    && !self.is_far_slower(ctx, node))
         };
         if committed.iter().any(|node| !stays(*node)) {
             return Some(self.members(ctx, |node, _| committed.contains(&node) && stays(node)));
@@ -101,25 +138,28 @@ impl Leader {
         if self.remotes.iter().any(|(node, remote)| !committed.contains(node) && joins(*node, remote)) {
             return Some(self.members(ctx, |node, remote| committed.contains(&node) || joins(node, remote)));
         }
-        let keeps_up = |remote: &RemoteReplica| is_keeping_up(ctx, remote);
-        let cannot_lead = self.cannot_lead(ctx);
-        let all_keep_up =
-            committed.iter().all(|node| *node == local || self.remotes.get(node).is_some_and(keeps_up));
-        if all_keep_up && !cannot_lead {
+        let keeps_up = |node: NodeId, remote: &RemoteReplica| self.is_keeping_up(ctx, node, remote);
+        let should_step_down = ctx.append_status == AppendStatus::Blocked
+            || self.is_outrun(ctx)
+            || self.is_far_slower(ctx, local);
+        let all_keep_up = committed
+            .iter()
+            .all(|node| *node == local || self.remotes.get(node).is_some_and(|it| keeps_up(*node, it)));
+        if all_keep_up && !should_step_down {
             // The common case, which must not allocate.
             return None;
         }
-        let remaining = self.members(ctx, |node, remote| committed.contains(&node) && keeps_up(remote));
+        let remaining = self.members(ctx, |node, remote| committed.contains(&node) && keeps_up(node, remote));
         let is_available =
             |node: NodeId, remote: &RemoteReplica| committed.contains(&node) && !remote.is_suspended();
-        let successors = match cannot_lead {
+        let successors = match should_step_down {
             true => Some(remaining.clone()),
             // Too few keep up, but this broker may be the one that is cut off: let one of the others lead.
             false if remaining.len() < ctx.min_insync().replicas => Some(self.members(ctx, is_available)),
             // This whole rack may be cut off. The followers that keep up would do no better, and would pass the
             // leadership back and forth, so only the others can take over.
             false if !ctx.is_enough(remaining.iter().map(|(node, _)| *node)) => {
-                Some(self.members(ctx, |node, remote| is_available(node, remote) && !keeps_up(remote)))
+                Some(self.members(ctx, |node, remote| is_available(node, remote) && !keeps_up(node, remote)))
             }
             false => None,
         };
@@ -152,15 +192,4 @@ impl Leader {
         }
         members
     }
-}
-
-fn is_keeping_up(ctx: &Context, remote: &RemoteReplica) -> bool {
-    !remote.is_suspended()
-        && !remote.stall.has_stalled(ctx.now)
-        && remote.is_caught_up(
-            ctx.durability(),
-            ctx.log.offsets().log_end,
-            ctx.now,
-            ctx.settings.lag_time_max,
-        )
 }

@@ -10,7 +10,18 @@ use vltava_model::seeded::{SeededBug, seeded};
 
 use crate::Time;
 use crate::event::{AppendStatus, Durability, ReplicaIdentity, RequestToken, StreamNumber};
+use crate::pace::Paces;
 use crate::stall_detector::StallDetector;
+
+/// For this long after a stall has ended, the leader may not know its cause yet.
+const REPORT_DELAY: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum LatestStall {
+    None,
+    Lasting,
+    EndedAt(Time),
+}
 
 /// How far a follower's log matches the leader's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,6 +64,7 @@ pub(crate) struct RemoteReplica {
     caught_up_at: Option<Time>,
     /// A follower without a subscription makes no progress.
     pub(crate) stall: StallDetector,
+    latest_stall: LatestStall,
     /// As last reported by the follower.
     append_status: AppendStatus,
 }
@@ -63,8 +75,22 @@ impl RemoteReplica {
             subscriber: None,
             caught_up_at,
             stall: StallDetector::new(now),
+            latest_stall: LatestStall::None,
             append_status: AppendStatus::Writable,
         }
+    }
+
+    /// Checks a follower that is overdue. Without a subscription, the progress of its disk does nothing for this partition.
+    pub(crate) fn check_stall(&mut self, paces: &Paces, durability: Durability, limit: Duration, now: Time) {
+        let subscribed = self.identity().filter(|_| self.subscription().is_some());
+        self.stall.check(subscribed.and_then(|it| paces.progressed_at(it.directory, durability)), limit, now);
+        if self.stall.has_stalled(now) {
+            self.latest_stall = LatestStall::Lasting;
+        }
+    }
+
+    pub(crate) fn has_just_resumed(&self, now: Time) -> bool {
+        matches!(self.latest_stall, LatestStall::EndedAt(at) if now.since(at) < REPORT_DELAY)
     }
 
     pub(crate) fn identity(&self) -> Option<ReplicaIdentity> {
@@ -116,6 +142,7 @@ impl RemoteReplica {
             subscription: Some(subscription),
             stream,
         });
+        self.latest_stall = LatestStall::None;
         self.stall = StallDetector::new(now);
     }
 
@@ -151,6 +178,9 @@ impl RemoteReplica {
         let replicated = progress.replicated(durability);
         if replicated > before {
             self.stall = StallDetector::new(now);
+            if self.latest_stall == LatestStall::Lasting {
+                self.latest_stall = LatestStall::EndedAt(now);
+            }
         }
         if replicated >= leader_end {
             self.caught_up_at = Some(now);

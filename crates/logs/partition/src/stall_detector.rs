@@ -16,20 +16,32 @@ pub(crate) struct StallDetector {
     progressed_at: Time,
     /// When the stall timeout was first found expired since then.
     suspected_at: Option<Time>,
+    /// When it was last found overdue, but within a limit that has grown.
+    excused_at: Option<Time>,
 }
 
 impl StallDetector {
     /// For a replica that makes progress now.
     pub(crate) const fn new(now: Time) -> Self {
-        Self { progressed_at: now, suspected_at: None }
+        Self { progressed_at: now, suspected_at: None, excused_at: None }
     }
 
-    /// Starts or clears the suspicion; `is_behind` says whether records wait for the replica.
-    pub(crate) fn check(&mut self, is_behind: bool, stall_max: Duration, now: Time) {
-        if !is_behind || now.since(self.progressed_at) <= stall_max {
-            self.suspected_at = None;
-        } else if self.suspected_at.is_none() {
-            self.suspected_at = Some(now);
+    /// Whether records wait for the replica, and it has made no progress for `stall_max`.
+    pub(crate) fn is_overdue(&self, is_behind: bool, stall_max: Duration, now: Time) -> bool {
+        is_behind && now.since(self.progressed_at) > stall_max
+    }
+
+    pub(crate) fn clear(&mut self) {
+        *self = Self::new(self.progressed_at);
+    }
+
+    /// Suspects an overdue replica, unless it or another one on its disk has made progress within `limit`.
+    pub(crate) fn check(&mut self, disk_progressed_at: Option<Time>, limit: Duration, now: Time) {
+        let progressed_at = disk_progressed_at.map_or(self.progressed_at, |at| at.max(self.progressed_at));
+        if now <= progressed_at.after(limit) {
+            *self = Self { excused_at: Some(now), ..Self::new(self.progressed_at) };
+        } else {
+            self.suspected_at.get_or_insert(now);
         }
     }
 
@@ -40,7 +52,7 @@ impl StallDetector {
 
     /// When to check next, if the replica lags and makes no progress until then.
     pub(crate) fn next_check(&self, stall_max: Duration) -> Time {
-        match self.suspected_at {
+        match self.suspected_at.or(self.excused_at) {
             Some(at) => at.after(RECHECK_DELAY),
             // The first instant after the timeout.
             None => self.progressed_at.after(stall_max).after(Duration::from_nanos(1)),

@@ -1,7 +1,10 @@
 //! Queries on an image: by name, by id, by broker. Adds no state of its own.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use vltava_model::access::acl::ANY;
+use vltava_model::access::{PatternType, ResourceType};
 use vltava_model::configs::{
     self, BrokerConfig, BrokerLimits, ClusterConfig, ConfigError, ConfigScope, Layer, TopicConfig,
 };
@@ -142,9 +145,10 @@ impl Image {
         self.topics.deleted.partition_count()
     }
 
-    /// Whether other topics are deleted and kept than in an earlier image. Visits only the differences.
-    pub fn has_other_deleted_topics_than(&self, before: &Image) -> bool {
-        !self.topics.deleted.resized_since(&before.topics.deleted).is_empty()
+    /// The names of topics that were deleted and kept, restored or purged since an earlier image. Visits only the
+    /// differences.
+    pub fn deleted_topics_changed_since(&self, before: &Image) -> Vec<Arc<str>> {
+        self.topics.deleted.resized_since(&before.topics.deleted)
     }
 
     pub fn topic_named(&self, name: &str) -> Option<&Arc<TopicImage>> {
@@ -181,13 +185,18 @@ impl Image {
 
     /// The names of topics whose ACLs differ from an earlier image: other principals may see them now.
     pub fn topics_reauthorised_since(&self, before: &Image) -> Vec<Arc<str>> {
-        if Arc::ptr_eq(&self.access, &before.access) {
-            return Vec::new();
+        let mut names = BTreeSet::new();
+        let changed = self.access.acls_changed_since(&before.access);
+        let patterns = changed.filter(|acl| acl.resource == ResourceType::Topic);
+        let mut previous = None;
+        // ACLs are sorted by their patterns.
+        for acl in patterns
+            .filter(|acl| previous.replace((acl.pattern, &acl.name)) != Some((acl.pattern, &acl.name)))
+        {
+            let first = if acl.pattern == PatternType::Literal && &*acl.name == ANY { "" } else { &acl.name };
+            names.extend(self.topics.names_from(first).take_while(|name| acl.names(name)).cloned());
         }
-        let changed: Vec<_> = self.access.topic_acls_changed_since(&before.access).collect();
-        let is_changed = |name: &str| changed.iter().any(|acl| acl.names(name));
-        let named = self.topics().filter(|topic| !changed.is_empty() && is_changed(&topic.name));
-        named.map(|topic| topic.name.clone()).collect()
+        names.into_iter().collect()
     }
 
     pub fn topic_count(&self) -> usize {

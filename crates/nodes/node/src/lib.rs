@@ -14,6 +14,7 @@
 //! | [`fatal`] | fatal failures and their exit codes |
 //! | [`notify`] | notifications to systemd |
 //! | [`probe`] | the node's state for commands on the same machine |
+//! | [`memory_pools`] | the table of a broker's memory pools |
 //! | [`orphans`] | the duty of a container's first process |
 //! | [`outage`] | rate-limited logging of a lasting failure |
 //! | [`watchdog`] | detection of blocked runtime workers |
@@ -29,6 +30,7 @@ pub mod health;
 pub mod http;
 pub mod limits;
 pub mod memory;
+pub mod memory_pools;
 pub mod metrics;
 pub mod notify;
 pub mod orphans;

@@ -10,7 +10,7 @@ use vltava_metadata::AccessImage;
 use vltava_model::Level;
 use vltava_model::access::acl::GROUP_PREFIX;
 use vltava_model::access::{Acl, AclHost};
-use vltava_security::acls::{self, Authorizer, Decision, DecisionReason, Requester};
+use vltava_security::acls::{self, AclChange, Authorizer, Decision, DecisionReason, Requester};
 use vltava_security::principal::Principal;
 use vltava_security::quotas::{QuotaLimits, Windows};
 use vltava_security::sasl::PasswordVerifier;
@@ -21,7 +21,6 @@ use crate::issuer::Issuer;
 use crate::logins::Logins;
 use crate::password_uses::PasswordUses;
 use crate::quotas::Usage;
-use crate::unauthenticated::UnauthenticatedCounts;
 use crate::{Caller, Operation, Resource};
 
 /// The configuration of access control. By default there is no security.
@@ -50,7 +49,6 @@ vltava_model::send_and_sync! {
         pub(crate) logins: Logins,
         pub(crate) password_uses: PasswordUses,
         pub(crate) usage: Usage,
-        pub(crate) unauthenticated: UnauthenticatedCounts,
     }
 }
 
@@ -60,7 +58,7 @@ pub(crate) struct Rules {
     /// make clients give up.
     pub has_metadata: bool,
     pub image: Arc<AccessImage>,
-    pub authorizer: Arc<Authorizer>,
+    pub authorizer: Authorizer,
     /// `None` while the ACLs of groups have no effect.
     pub groups_claim: Option<GroupsClaim>,
     pub passwords: Arc<PasswordVerifier>,
@@ -119,7 +117,7 @@ impl Access {
         let rules = Rules {
             has_metadata: false,
             image: Arc::default(),
-            authorizer: Arc::new(Authorizer::new(acls, [])),
+            authorizer: Authorizer::new(acls, []),
             groups_claim: None,
             passwords: Arc::new(logins.passwords(None)),
             limits: None,
@@ -131,28 +129,26 @@ impl Access {
             logins,
             password_uses: PasswordUses::default(),
             usage: Usage::new(settings.quota_windows),
-            unauthenticated: UnauthenticatedCounts::default(),
             settings,
         })
     }
 
-    /// Applies new metadata. Costs nothing if it has not changed; new access control lists take some
-    /// milliseconds for 10,000 entries. Only one task may call it.
+    /// Applies new metadata, at a cost that depends on what has changed. Only one task may call it.
     pub fn apply_metadata(&self, image: &Arc<AccessImage>) {
         let before = self.rules.load();
         if before.has_metadata && Arc::ptr_eq(&before.image, image) {
             return;
         }
-        // Users and quotas change more often than entries, and comparing entries is cheaper than sorting
-        // them.
-        let has_same_acls = before.image.level() == image.level() && before.image.acls().eq(image.acls());
-        let authorizer = if before.has_metadata && has_same_acls {
-            before.authorizer.clone()
+        let level = image.level();
+        let authorizer = if before.has_metadata && before.image.level() == level {
+            let mut authorizer = before.authorizer.clone();
+            for acl in image.acls_changed_since(&before.image) {
+                let change = if image.contains(acl) { AclChange::Added } else { AclChange::Removed };
+                authorizer.apply(change, &as_enforced(acl, level));
+            }
+            authorizer
         } else {
-            Arc::new(Authorizer::new(
-                self.settings.acls.clone(),
-                image.acls().map(|acl| as_enforced(acl, image.level())),
-            ))
+            Authorizer::new(self.settings.acls.clone(), image.acls().map(|acl| as_enforced(acl, level)))
         };
         let has_denial = authorizer.has_group_denial();
         let groups_claim = image.groups_claim().map(|name| GroupsClaim { name: name.clone(), has_denial });
@@ -161,8 +157,11 @@ impl Access {
         } else {
             Arc::new(self.logins.passwords(image.login_secret()))
         };
-        let mut quotas = image.quotas().map(|(entity, key, limit)| (entity.clone(), key, limit)).peekable();
-        let limits = quotas.peek().is_some().then(|| quotas.collect());
+        let mut limits = before.limits.clone().unwrap_or_default();
+        for (entity, key) in image.quotas_changed_since(&before.image) {
+            limits.set(entity.clone(), *key, image.quota(entity, *key));
+        }
+        let limits = (image.quota_count() > 0).then_some(limits);
         self.rules.store(Arc::new(Rules {
             has_metadata: true,
             image: image.clone(),

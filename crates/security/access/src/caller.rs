@@ -69,6 +69,11 @@ impl Caller {
         self.access.is_node()
     }
 
+    /// Tells the open connections of all listeners apart. All calls on one gRPC connection have the same number.
+    pub fn connection_number(&self) -> Option<u64> {
+        self.open_connection.as_ref().map(|connection| connection.number)
+    }
+
     /// Shows the caller as the user of its connection.
     pub fn identify_connection(&self) {
         if let Some(connection) = &self.open_connection {

@@ -231,7 +231,7 @@ mod tests {
 
     async fn log_in(listener: &ListenerAccess) -> Result<(), LoginFailure> {
         sleep(READ_INTERVAL_MIN + Duration::from_secs(1)).await;
-        listener.authenticate(&token().0).await.map(drop)
+        listener.authenticate([127, 0, 0, 1].into(), &token().0).await.map(drop)
     }
 
     #[tokio::test(start_paused = true)]

@@ -15,7 +15,7 @@
 //! | `password_uses` | the stored passwords that are in use, and how long each stays valid |
 //! | `issuer`, `source`, `stored_keys` | the keys that verify tokens, where they are read from, and their copy on disk |
 //! | `groups` | the groups of a caller with a token |
-//! | `unauthenticated` | the limit on connections that have not logged in |
+//! | `check_turns` | the order in which addresses have their passwords checked |
 //! | `quotas` | quota usage and throttle times |
 //! | `throttled` | recently throttled clients |
 //! | `audit`, `series` | the audit log, and the deduplication of repeated changes |
@@ -23,6 +23,7 @@
 mod access;
 mod audit;
 mod caller;
+mod check_turns;
 mod configured_users;
 mod groups;
 pub mod grpc;
@@ -39,11 +40,11 @@ mod stored_keys;
 #[cfg(test)]
 mod testing;
 mod throttled;
-mod unauthenticated;
 
 pub use access::{Access, AccessCounters, AccessSettings, ExplainedDecision};
 pub use audit::log_automatic_change;
 pub use caller::{Caller, Resource, authorise, authorise_any_topic, may};
+pub use check_turns::client_network;
 pub use configured_users::ConfiguredUsers;
 pub use groups::TokenGroups;
 pub use http::HttpLoginError;
@@ -53,5 +54,4 @@ pub use logins::AuthenticatedUser;
 pub use sessions::{Session, SessionEnd};
 pub use source::{InvalidKeySource, KeySource};
 pub use throttled::ThrottledClient;
-pub use unauthenticated::UnauthenticatedPermit;
 pub use vltava_model::access::AclOperation as Operation;

@@ -4,6 +4,7 @@
 //! half of the processors do that, and correct passwords are remembered. SCRAM and tokens take little time on
 //! the server, and are checked on the runtime's workers. Kerberos reads files, and shares the passwords' limit.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::SystemTime;
@@ -17,21 +18,23 @@ use vltava_security::sasl::{
     ServerContext,
 };
 
+use crate::check_turns::CheckTurns;
 use crate::configured_users::ListenerUsers;
 use crate::password_uses::now_ms;
 use crate::{Access, ListenerAccess};
 
-/// How many headers with passwords may wait to be checked, so that each is checked within seconds.
+/// How many headers with passwords may wait beyond the [`OWN_CHECKS`] of their addresses, so that each is checked within seconds.
 /// Connections with SASL need no limit here, because the number of unauthenticated connections is limited.
 const QUEUED_CHECKS_MAX: usize = 500;
+/// An address can always have this many checks, whatever the others do.
+const OWN_CHECKS: usize = 16;
 
 /// State for logins in addition to the rules.
 pub(crate) struct Logins {
     /// A random key of this process, without which the remembered passwords are useless.
     process_key: [u8; 32],
-    /// Permits to check a password.
-    check_permits: Arc<Semaphore>,
-    /// Permits for headers to wait for such a check.
+    check_turns: Arc<CheckTurns>,
+    /// Permits for headers to wait for their turn.
     queue_permits: Semaphore,
     accepted: AtomicU64,
     refused: AtomicU64,
@@ -51,7 +54,7 @@ impl Logins {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
         Self {
             process_key,
-            check_permits: Arc::new(Semaphore::new((processors / 2).max(1))),
+            check_turns: CheckTurns::new((processors / 2).max(1)),
             queue_permits: Semaphore::new(QUEUED_CHECKS_MAX),
             accepted: AtomicU64::new(0),
             refused: AtomicU64::new(0),
@@ -84,13 +87,13 @@ impl ListenerAccess {
     /// Processes a client's message. Passwords are hashed outside of the runtime's workers. At the end of a
     /// login, the caller has to write the result into the audit log:
     /// [`Self::audit_login`].
-    pub async fn step(&self, exchange: Exchange, message: Bytes) -> ExchangeStep {
-        let mut step = self.advance(exchange, &message).await;
+    pub async fn step(&self, host: IpAddr, exchange: Exchange, message: Bytes) -> ExchangeStep {
+        let mut step = self.advance(host, exchange, &message).await;
         if let Some(refusal) = step.token_refusal().filter(|refusal| refusal.lacks_key()).cloned()
             && let Some(issuer) = &self.issuer
         {
             step = match issuer.renew(&refusal).await {
-                Ok(()) => self.advance(self.access.begin(Mechanism::OAuthBearer), &message).await,
+                Ok(()) => self.advance(host, self.access.begin(Mechanism::OAuthBearer), &message).await,
                 Err(outage) => ExchangeStep::Refused(outage),
             };
         }
@@ -111,9 +114,13 @@ impl ListenerAccess {
     ///
     /// # Errors
     /// The reason, for the log. Clients must not learn it, only whether it is retriable.
-    pub async fn authenticate(&self, authorization: &str) -> Result<AuthenticatedUser, LoginFailure> {
+    pub async fn authenticate(
+        &self,
+        host: IpAddr,
+        authorization: &str,
+    ) -> Result<AuthenticatedUser, LoginFailure> {
         let login = match Credentials::parse(authorization) {
-            Ok(Credentials::Password(message)) => self.check_password(message).await,
+            Ok(Credentials::Password(message)) => self.check_password(host, message).await,
             Ok(Credentials::Token(token)) => self.check_token(token).await,
             Err(malformed) => Err(malformed.into()),
         };
@@ -124,14 +131,16 @@ impl ListenerAccess {
         Ok(login)
     }
 
-    async fn check_password(&self, message: Bytes) -> Result<AuthenticatedUser, LoginFailure> {
+    async fn check_password(&self, host: IpAddr, message: Bytes) -> Result<AuthenticatedUser, LoginFailure> {
         let exchange = self.access.begin(Mechanism::Plain);
-        let _queue_permit = if self.is_slow(&exchange, &message) {
+        let is_queued =
+            self.is_slow(&exchange, &message) && self.access.logins.check_turns.checks_of(host) >= OWN_CHECKS;
+        let _queue_permit = if is_queued {
             Some(self.access.logins.queue_permits.try_acquire().map_err(|_| LoginFailure::Busy)?)
         } else {
             None
         };
-        match self.advance(exchange, &message).await {
+        match self.advance(host, exchange, &message).await {
             ExchangeStep::Done { name, proof, .. } => Ok(AuthenticatedUser { name, expires: None, proof }),
             ExchangeStep::Refused(refusal) => Err(refusal),
             ExchangeStep::Continue { .. } => unreachable!("PLAIN has one message"),
@@ -153,8 +162,8 @@ impl ListenerAccess {
         })
     }
 
-    /// Processes a message, waiting for a permit if it is slow.
-    async fn advance(&self, exchange: Exchange, message: &Bytes) -> ExchangeStep {
+    /// Processes a message, waiting for its turn if it is slow.
+    async fn advance(&self, host: IpAddr, exchange: Exchange, message: &Bytes) -> ExchangeStep {
         if exchange.needs_users() && !self.access.rules().has_metadata {
             return ExchangeStep::Refused(LoginFailure::Busy);
         }
@@ -162,13 +171,12 @@ impl ListenerAccess {
         if !self.is_slow(&exchange, message) {
             return self.with_server(is_plain, |server| exchange.step(message, server));
         }
-        let permit =
-            self.access.logins.check_permits.clone().acquire_owned().await.expect("nobody closes it");
+        let turn = self.access.logins.check_turns.wait(host).await;
         let listener = self.clone();
         let message = message.clone();
-        // The permit stays with the work, which continues even if the client disconnects.
+        // The turn stays with the work, which continues even if the client disconnects.
         let check = vltava_threads::offload(move || {
-            let _permit = permit;
+            let _turn = turn;
             listener.with_server(is_plain, |server| exchange.step(&message, server))
         });
         check.await.unwrap_or_else(|error| match error.try_into_panic() {
@@ -254,6 +262,8 @@ mod tests {
     use crate::testing::{access_with, basic, image, rotated_image};
     use crate::{AccessCounters, AccessSettings, ConfiguredUsers};
 
+    const HOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+
     fn access() -> Arc<Access> {
         let session_max = Some(Duration::from_secs(600));
         let access = access_with(AccessSettings { session_max, ..AccessSettings::default() });
@@ -279,7 +289,7 @@ mod tests {
         let listener = ListenerAccess { users: users.clone(), ..listener(access) };
         let mut exchange = access.begin(login.mechanism());
         loop {
-            match listener.step(exchange, message.into()).await {
+            match listener.step(HOST, exchange, message.into()).await {
                 ExchangeStep::Done { name, session_lifetime, .. } => return Ok((name, session_lifetime)),
                 ExchangeStep::Refused(refusal) => return Err(refusal),
                 ExchangeStep::Continue { exchange: next_exchange, response } => {
@@ -375,13 +385,16 @@ mod tests {
         let access = access_with(AccessSettings::default());
         let scram = Login::scram(ScramMechanism::Sha256, "alice", "se:cret").unwrap();
         assert_eq!(log_in(&access, &scram).await, Err(LoginFailure::Busy));
-        assert_eq!(listener(&access).authenticate(&basic("alice", "se:cret")).await, Err(LoginFailure::Busy));
+        assert_eq!(
+            listener(&access).authenticate(HOST, &basic("alice", "se:cret")).await,
+            Err(LoginFailure::Busy)
+        );
     }
 
     #[tokio::test]
     async fn a_header_logs_in_by_name_and_password() {
         let access = access();
-        let login = listener(&access).authenticate(&basic("alice", "se:cret")).await.unwrap();
+        let login = listener(&access).authenticate(HOST, &basic("alice", "se:cret")).await.unwrap();
         assert_eq!(login.name, "alice");
         let lifetime = login.expires.unwrap().duration_since(SystemTime::now()).unwrap();
         assert!(lifetime <= Duration::from_secs(600) && lifetime > Duration::from_secs(500));
@@ -391,13 +404,13 @@ mod tests {
             ("Bearer a.b.c".into(), LoginFailure::NoTokens),
         ];
         for (header, refusal) in refused {
-            assert_eq!(listener(&access).authenticate(&header).await, Err(refusal));
+            assert_eq!(listener(&access).authenticate(HOST, &header).await, Err(refusal));
         }
         let long = "x".repeat(MAX_PASSWORD + 1);
         let malformed =
             ["", "Basic", "Basic x", "Basic YWxpY2U=", "Digest x", &basic("", "x"), &basic("alice", &long)];
         for header in malformed {
-            let refusal = listener(&access).authenticate(header).await.unwrap_err();
+            let refusal = listener(&access).authenticate(HOST, header).await.unwrap_err();
             assert!(matches!(refusal, LoginFailure::Malformed(_)), "{header}: {refusal}");
         }
     }
@@ -405,35 +418,43 @@ mod tests {
     #[tokio::test]
     async fn the_queue_of_password_checks_is_bounded() {
         let access = access();
-        assert!(listener(&access).authenticate(&basic("alice", "se:cret")).await.is_ok());
-        let check_permits = access.logins.check_permits.available_permits();
-        let held: Vec<_> = (0..check_permits)
-            .map(|_| access.logins.check_permits.clone().try_acquire_owned().unwrap())
-            .collect();
-        let waiting: Vec<_> = (0..QUEUED_CHECKS_MAX)
+        assert!(listener(&access).authenticate(HOST, &basic("alice", "se:cret")).await.is_ok());
+        let mut held = Vec::new();
+        while let Ok(turn) = tokio::time::timeout(Duration::ZERO, access.logins.check_turns.wait(HOST)).await
+        {
+            held.push(turn);
+        }
+        let waiting: Vec<_> = (0..QUEUED_CHECKS_MAX + OWN_CHECKS.saturating_sub(held.len()))
             .map(|number| {
                 let access = access.clone();
                 tokio::spawn(async move {
-                    listener(&access).authenticate(&basic("alice", &number.to_string())).await
+                    listener(&access).authenticate(HOST, &basic("alice", &number.to_string())).await
                 })
             })
             .collect();
         while access.logins.queue_permits.available_permits() > 0 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(listener(&access).authenticate(&basic("alice", "wrong")).await, Err(LoginFailure::Busy));
+        assert_eq!(
+            listener(&access).authenticate(HOST, &basic("alice", "wrong")).await,
+            Err(LoginFailure::Busy)
+        );
         let scram = Login::scram(ScramMechanism::Sha256, "alice", "se:cret").unwrap();
         assert!(log_in(&access, &scram).await.is_ok(), "others log in meanwhile");
         assert!(
-            listener(&access).authenticate(&basic("alice", "se:cret")).await.is_ok(),
+            listener(&access).authenticate(HOST, &basic("alice", "se:cret")).await.is_ok(),
             "a correct password is cached"
         );
+        let (other, wrong) = (listener(&access), basic("alice", "wrong"));
+        let queued =
+            tokio::time::timeout(Duration::ZERO, other.authenticate([10, 0, 0, 2].into(), &wrong)).await;
+        assert!(queued.is_err(), "another address waits for its turn: {queued:?}");
         waiting.iter().for_each(|task| task.abort());
         drop(held);
         for task in waiting {
             assert!(task.await.is_err(), "it was aborted");
         }
-        let wrong = listener(&access).authenticate(&basic("alice", "wrong")).await;
+        let wrong = listener(&access).authenticate(HOST, &basic("alice", "wrong")).await;
         assert_eq!(wrong, Err(LoginFailure::WrongPassword("alice".into())));
     }
 

@@ -13,7 +13,6 @@ use vltava_metadata::{
     TopicImage,
 };
 use vltava_model::configs::{ClusterConfig, TopicConfig};
-use vltava_model::racks::BrokerRacks;
 use vltava_model::{BrokerEpoch, MetadataOffset, NodeId, TopicId, TopicPartition};
 use vltava_proto::v1::{MetadataRecord, MetadataSnapshot};
 
@@ -340,10 +339,7 @@ impl Reconciler {
         let mirrored = self.image.mirrors().topic(topic.id);
         let truncations =
             mirrored.map(|it| it.truncations.of(partition.partition).to_vec()).unwrap_or_default();
-        let racks = match config.min_insync_racks > 1 {
-            true => self.image.racks_of(&image.replicas),
-            false => BrokerRacks::NONE,
-        };
+        let racks = self.image.racks_of(&image.replicas);
         // A reassignment waits for its replicas to be in sync.
         let leaving = match image.adding.is_empty() && image.removing.is_empty() {
             true => self.leaving_brokers.iter().copied().filter(|node| image.has_replica(*node)).collect(),

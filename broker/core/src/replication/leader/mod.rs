@@ -14,7 +14,7 @@ mod subscription;
 mod throttle;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use copier::{Copier, InFlightCopies};
 use sender::{Credit, Sender, SenderCommand};
@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 use vltava_model::epochs::LeaderEpochs;
+use vltava_model::locking::MutexExt;
 use vltava_model::{
     BrokerEpoch, DirectoryId, ErrorCode, LeaderEpoch, NodeId, Offset, PartitionIndex, TopicId, TopicPartition,
 };
@@ -37,6 +38,7 @@ use vltava_proto::v1::{
 };
 use vltava_transport::EncodedMessages;
 
+use crate::peer_disks::ReportedProgress;
 use crate::shard::command::{Command, LeaderStart, Subscribe, SubscribeOutcome};
 use crate::shard::handle::{CommandBurst, PartitionHandle};
 use crate::shard::shared::ReadStatus;
@@ -134,6 +136,23 @@ struct AcceptedSubscription {
     handle: PartitionHandle,
     epoch: LeaderEpoch,
     follower: ReplicaIdentity,
+    /// As last reported.
+    log_end: u64,
+    synced_end: u64,
+    /// Shared by all replicas in the follower's log directory.
+    disk_progress: Arc<Mutex<ReportedProgress>>,
+}
+
+impl AcceptedSubscription {
+    fn record_progress(&mut self, progress: &Progress, now: std::time::Instant) {
+        let mut disk = self.disk_progress.locked();
+        if std::mem::replace(&mut self.log_end, progress.log_end_offset) < self.log_end {
+            disk.appended_at = Some(now);
+        }
+        if std::mem::replace(&mut self.synced_end, progress.synced_end_offset) < self.synced_end {
+            disk.synced_at = Some(now);
+        }
+    }
 }
 
 impl StreamReader {
@@ -179,7 +198,11 @@ impl StreamReader {
         }
         let is_short = message.progress.len() <= INLINE_REPORTS_MAX;
         let mut burst = CommandBurst::default();
+        let now = std::time::Instant::now();
         for progress in message.progress {
+            if let Some(accepted) = self.slots.get_mut(&progress.slot) {
+                accepted.record_progress(&progress, now);
+            }
             self.progress(progress, is_short, &mut burst).await;
         }
         Ok(())
@@ -263,7 +286,15 @@ impl StreamReader {
         }
         match self.subscribe(&follow).await {
             Ok(NewSubscription { handle, follower, subscription, reply }) => {
-                self.slots.insert(slot, AcceptedSubscription { handle, epoch: subscription.epoch, follower });
+                let accepted = AcceptedSubscription {
+                    handle,
+                    epoch: subscription.epoch,
+                    follower,
+                    log_end: follow.log_end_offset,
+                    synced_end: follow.synced_end_offset,
+                    disk_progress: self.state.peer_disks.progress_of(follower.directory),
+                };
+                self.slots.insert(slot, accepted);
                 self.send_to_sender(SenderCommand::Join(slot, *subscription, reply)).await
             }
             Err(reply) => self.send_to_sender(SenderCommand::Reply(FollowReply { slot, ..*reply })).await,

@@ -324,7 +324,11 @@ impl Replica {
         result: Result<AckOffsets, ErrorCode>,
     ) {
         match self.pending_requests.remove(&token) {
-            Some(PendingRequest::Produce { reply, appended_at, is_duplicate }) => {
+            Some(PendingRequest::Produce { reply, appended_at, is_duplicate, since }) => {
+                turn.state.slow_writes.record(turn.now.since(since), std::time::Instant::now);
+                if result == Err(ErrorCode::ThrottlingQuotaExceeded) {
+                    turn.state.metrics.refused_full_queue.add(1);
+                }
                 let why =
                     if appended_at.is_some() { ProduceFailure::InDoubt } else { ProduceFailure::Refused };
                 let result = result.and_then(|acked| self.check_acknowledged(acked, appended_at));

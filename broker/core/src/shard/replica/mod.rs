@@ -51,6 +51,7 @@ enum PendingRequest {
         /// The batch's base offset; `None` if the state machine assigned none.
         appended_at: Option<Offset>,
         is_duplicate: bool,
+        since: Time,
     },
     Subscribe(Box<Subscribe>),
     Delete(oneshot::Sender<Result<Offset, ErrorCode>>),
@@ -319,7 +320,7 @@ impl Replica {
     /// Steps the state machine and runs its effects.
     pub fn step(&mut self, turn: &mut Turn<'_>, event: Event, payload: Payload) {
         let mut effects = turn.take_effects();
-        self.machine.step(event, turn.now, &mut effects);
+        self.machine.step(event, turn.now, &turn.resources.paces, &mut effects);
         self.run_effects(turn, effects, payload);
     }
 

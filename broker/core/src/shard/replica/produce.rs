@@ -118,7 +118,7 @@ impl Replica {
         let Produce { batch, reply, .. } = request;
         let is_duplicate = appended_at.is_some();
         let before = effects.len();
-        self.machine.step(event, turn.now, effects);
+        self.machine.step(event, turn.now, &turn.resources.paces, effects);
         if let Some(Effect::Append { base_offset, leader_epoch, .. }) = effects.get(before) {
             assert!(!is_duplicate, "a duplicate is not appended again");
             let follows =
@@ -132,7 +132,8 @@ impl Replica {
             // The state machine refuses only with retriable errors, and responds after the next batch is decided.
             turn.state.record_refused_batch(self.partition, batch.header(), RETRY_CODE);
         }
-        self.pending_requests.insert(token, PendingRequest::Produce { reply, appended_at, is_duplicate });
+        self.pending_requests
+            .insert(token, PendingRequest::Produce { reply, appended_at, is_duplicate, since: turn.now });
     }
 }
 

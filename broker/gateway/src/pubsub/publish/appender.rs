@@ -53,7 +53,7 @@ impl BatchAppender<'_> {
             let is_retriable = self.leader.is_retriable(&refusal);
             let is_blocking = !is_in_doubt
                 && began.elapsed() >= RETRY_TIME_MIN
-                && self.leader.state.relay_memory.is_short_for_grpc_records();
+                && self.leader.state.memory.relay_records.is_short();
             if !is_retriable || is_blocking || !retry.pause().await {
                 return Err(self.explain(BatchFailure { refusal, is_retriable, is_in_doubt }));
             }

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tonic::{Code, Status};
-use vltava_broker_core::request_memory::MemoryPermit;
+use vltava_broker_core::request_memory::RequestCharge;
 use vltava_broker_core::requests::append::max_batch_bytes;
 use vltava_broker_core::requests::{Caller, Operation};
 use vltava_broker_core::state::BrokerState;
@@ -55,7 +55,7 @@ pub struct PreparedRequest {
     groups: Vec<RecordGroup>,
     pub token: Option<PublishToken>,
     next_token: Bytes,
-    pub memory: MemoryPermit,
+    pub memory: RequestCharge,
 }
 
 /// A group with the position of its request in the round.
@@ -136,7 +136,7 @@ impl Publisher {
 
     /// Tiny records take much more memory than their message. The first permit is released before the larger one is
     /// awaited, because holders that wait for more could deadlock.
-    async fn reserve_memory(&self, records: &PlainRecords, topic: &TopicImage) -> MemoryPermit {
+    async fn reserve_memory(&self, records: &PlainRecords, topic: &TopicImage) -> RequestCharge {
         let permit = self.memory.take_or_acquire(&self.state, records.bytes()).await;
         let partitions = records.len().min(topic.partition_count() as usize);
         let overhead = records.len() * RECORD_OVERHEAD_BYTES + partitions * PARTITION_OVERHEAD_BYTES;

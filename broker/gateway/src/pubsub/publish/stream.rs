@@ -66,13 +66,14 @@ async fn read_requests(
     mut inbound: Streaming<PublishRequest>,
     queue: mpsc::UnboundedSender<QueuedRequest>,
 ) -> Result<(), Status> {
-    let kib_max = STREAM_KIB_MAX.min(kib(publisher.state.relay_memory.pool_bytes() / STREAM_SHARE_DIVISOR));
+    let kib_max =
+        STREAM_KIB_MAX.min(kib(publisher.state.memory.relay_records.max_bytes() / STREAM_SHARE_DIVISOR));
     let in_flight = Arc::new(Semaphore::new(kib_max));
     while let Some(request) = inbound.message().await? {
         let bytes = request.records().bytes();
         publisher.memory.release_buffer(&mut inbound, request.encoded_len());
         let request = publisher.prepare(request).await.map_err(status::from_refusal)?;
-        let kib = request.memory.num_permits().min(kib_max) as u32;
+        let kib = request.memory.kib().min(kib_max) as u32;
         let stream_permit =
             in_flight.clone().acquire_many_owned(kib).await.expect("the semaphore is never closed");
         if queue.send(QueuedRequest { request, stream_permit }).is_err() {

@@ -48,13 +48,13 @@ impl DeliveryCredit {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
-    use vltava_broker_core::request_memory::RequestMemory;
+    use vltava_broker_core::request_memory::ResponseMemory;
 
     use super::*;
 
     #[test]
     fn unread_deliveries_block_only_the_subscribers_of_their_connection() {
-        let budget = RequestMemory::new(8 << 20);
+        let budget = ResponseMemory::new(8 << 20, 8 << 20);
         let record = Record { value: Some(vec![0; 1 << 20].into()), ..Record::default() };
         let deliver = |connection| {
             let subscriber = budget.stream(Some(connection));

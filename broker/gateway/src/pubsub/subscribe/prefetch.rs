@@ -1,5 +1,6 @@
 //! A subscriber's readers, and the records that they have fetched but that are not delivered yet.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,6 +27,9 @@ const SHORT_HOLD_TIME: Duration = Duration::from_millis(100);
 
 /// A slow subscriber can need minutes for one chunk. After this time, its other partitions get their turn.
 const TURN_TIME: Duration = Duration::from_secs(3);
+
+/// A chunk with this many records shows that its partition has a backlog.
+const BACKLOG_RECORDS: usize = 500;
 
 struct ReaderTask {
     task: AbortHandle,
@@ -81,6 +85,8 @@ pub struct PrefetchBuffer {
     context: Arc<ReaderContext>,
     events: mpsc::UnboundedReceiver<ReaderEvent>,
     readers: BTreeMap<TopicPartition, ReaderTask>,
+    /// The partitions whose readers wait for the end of a confinement, and where they continue.
+    suspended: BTreeMap<TopicPartition, Offset>,
     chunks: VecDeque<BufferedChunk>,
     /// No chunk expires earlier.
     next_eviction: Option<Instant>,
@@ -92,7 +98,14 @@ impl PrefetchBuffer {
         let room = Arc::new(Semaphore::new(BUFFER_CHUNKS * kib(chunk_bytes(&state))));
         let context =
             Arc::new(ReaderContext { state, group, settings, room, is_slow: false.into(), events: sender });
-        Self { context, events, readers: BTreeMap::new(), chunks: VecDeque::new(), next_eviction: None }
+        Self {
+            context,
+            events,
+            readers: BTreeMap::new(),
+            suspended: BTreeMap::new(),
+            chunks: VecDeque::new(),
+            next_eviction: None,
+        }
     }
 
     pub fn start(&mut self, partition: TopicPartition, position: ReadPosition, limit: OwnedSemaphorePermit) {
@@ -105,29 +118,56 @@ impl PrefetchBuffer {
 
     pub fn stop(&mut self, partition: TopicPartition) {
         self.readers.remove(&partition);
+        self.suspended.remove(&partition);
         self.chunks.retain(|it| it.partition != partition);
+    }
+
+    /// The lowest partition with a backlog, which the assignors take from a member last. Otherwise the fullest one.
+    pub fn partition_for_guess(&self) -> Option<TopicPartition> {
+        let rank = |it: &&BufferedChunk| (it.record_count().min(BACKLOG_RECORDS), Reverse(it.partition));
+        self.chunks.iter().max_by_key(rank).map(|it| it.partition)
+    }
+
+    /// Leaves the whole buffer to one partition. Others that have fetched records stop reading.
+    pub fn confine(&mut self, only: TopicPartition, position_of: impl Fn(TopicPartition) -> Offset) {
+        self.chunks.retain(|&BufferedChunk { partition, .. }| {
+            if partition != only {
+                self.readers[&partition].task.abort();
+                self.suspended.insert(partition, position_of(partition));
+            }
+            partition == only
+        });
+    }
+
+    pub fn end_confinement(&mut self) {
+        for (partition, position) in std::mem::take(&mut self.suspended) {
+            self.fetch_again(partition, position);
+        }
     }
 
     /// The next event of a reader that has not been stopped. It is cancel safe.
     pub async fn receive(&mut self) -> ReaderEvent {
         loop {
             let event = self.events.recv().await.expect("the context keeps the channel open");
-            if self.readers.get(&event.partition).is_some_and(|it| it.task.id() == event.reader) {
+            let is_current =
+                self.readers.get(&event.partition).is_some_and(|it| it.task.id() == event.reader);
+            if is_current && !self.suspended.contains_key(&event.partition) {
                 return event;
             }
         }
     }
 
     pub fn push(&mut self, partition: TopicPartition, mut chunk: FetchedChunk, now: Instant) {
-        let budget = &self.context.state.relay_memory;
+        let budget = &self.context.state.memory;
         let records = chunk.records.as_slice();
         let hold_time = if chunk.memory.is_some() {
-            Some(if budget.is_short_for_prefetch() { SHORT_HOLD_TIME } else { HOLD_TIME })
+            Some(if budget.relay_prefetch.is_short() { SHORT_HOLD_TIME } else { HOLD_TIME })
         } else if records.is_empty() {
             None
         } else {
             // A slow subscriber's chunk stays, in memory that nobody waits for.
-            chunk.memory = budget.take_for_slow_subscriber(records.iter().map(memory_size).sum());
+            chunk.memory =
+                budget.relay_responses.take_for_slow_subscriber(records.iter().map(memory_size).sum());
             chunk.memory.is_none().then_some(SHORT_HOLD_TIME)
         };
         let evict_at = hold_time.map(|time| now + time);
@@ -146,6 +186,7 @@ impl PrefetchBuffer {
     /// Stops all readers, and releases their memory.
     pub fn clear(&mut self) {
         self.readers.clear();
+        self.suspended.clear();
         self.chunks.clear();
         while self.events.try_recv().is_ok() {}
     }

@@ -39,7 +39,7 @@ const UNREACHABLE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The most memory for the records of one fetch, unless a single record is larger.
 pub fn chunk_bytes(state: &BrokerState) -> usize {
-    CHUNK_BYTES_MAX.min(state.relay_memory.pool_bytes() / 4)
+    CHUNK_BYTES_MAX.min(state.memory.relay_prefetch.max_bytes() / 4)
 }
 
 /// Consecutive records of one partition. It has none if only the position has moved.
@@ -150,7 +150,7 @@ impl PartitionReader {
     async fn look_up(&self, at: offset_query::At) -> Result<Offset, Refusal> {
         let state = &self.context.state;
         // It queues like a fetch, so that many new subscribers do not flood the leaders.
-        let _turn = state.relay_memory.acquire_for_prefetch(chunk_bytes(state)).await;
+        let _turn = state.memory.relay_prefetch.acquire(chunk_bytes(state)).await;
         Box::pin(self.leader().list_offset(at, self.context.settings.isolation)).await
     }
 
@@ -178,7 +178,7 @@ impl PartitionReader {
         let mut memory = None;
         if self.is_behind {
             room = buffer.clone().acquire_many_owned(kib(full_bytes) as u32).await.ok();
-            memory = Some(state.relay_memory.acquire_for_prefetch(full_bytes).await);
+            memory = Some(state.memory.relay_prefetch.acquire(full_bytes).await);
         }
         let is_slow = self.context.is_slow.load(Ordering::Relaxed);
         let mut bytes = if is_slow { SLOW_CHUNK_BYTES } else { full_bytes };
@@ -201,7 +201,7 @@ impl PartitionReader {
                 .clone()
                 .try_acquire_many_owned(kib(if is_slow { full_bytes } else { bytes }) as u32)
                 .ok();
-            memory = state.relay_memory.take_for_prefetch(bytes);
+            memory = state.memory.relay_prefetch.take(bytes);
         }
         if end <= offset || room.is_none() || memory.is_none() {
             // A new leader can report an end that is not readable yet, so an empty fetch is followed by one that waits.

@@ -290,7 +290,8 @@ keys! {
          ISR.");
     REPLICA_STALL_TIME_MAX_MS = cluster("replica.stall.time.max.ms", integer(1, i64::MAX), "2000", "5s",
         "How long a replica may make no progress towards the log end while records wait for it, in \
-         milliseconds. Then a follower leaves the ISR, and a leader steps down. Kafka has no such limit.");
+         milliseconds. Then a follower leaves the ISR, and a leader steps down. The limit is at least eight \
+         times the recent fsync times of its peers. Kafka has no such limit.");
     BROKER_SESSION_TIMEOUT_MS = cluster("broker.session.timeout.ms", integer(50, 3_600_000), "3000", "9s",
         "How long the controller waits for a broker's heartbeat before it fences the broker, in \
          milliseconds. Kafka's default is 9,000.");

@@ -6,12 +6,14 @@
 //! - `call`: runs one call, and sends its response.
 //! - `send_window`: keeps responses from filling the buffers on a slow link.
 //! - `socket`: notes what arrives from the client.
+//! - `frame_scanner`: reads in that what the HTTP/2 library rejects or hides.
 //! - `requests`: the open request streams of a connection.
 //! - `inbox`: the unread bytes of one request stream.
 //! - `windows`: the budget, and a connection's part of it.
 //! - `window_size`: decides the size of a window, without I/O.
 
 mod call;
+mod frame_scanner;
 mod inbox;
 mod requests;
 mod send_window;
@@ -53,6 +55,10 @@ pub const HEADER_BYTES_MAX: u32 = 64 << 10;
 
 /// A response produces no further message while this many of its bytes are unsent.
 const SEND_BUFFER_BYTES: usize = 400 << 10;
+
+/// How long a ping waits for a peer without flow control. A proxy such as nginx stops reading, also pings, for as long
+/// as its own client is busy.
+const UNREAD_PING_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The HTTP/2 settings of a gRPC listener.
 #[derive(Clone)]
@@ -185,7 +191,8 @@ async fn keep_alive(
     loop {
         let bytes = send_window.begin_ping();
         let sent_at = Instant::now();
-        let deadline = || (sent_at + interval).max(meter.last_heard() + 2 * interval);
+        let patience = || if meter.has_unlimited_window() { UNREAD_PING_TIMEOUT } else { interval };
+        let deadline = || sent_at.max(meter.last_heard() + interval) + patience();
         match before_deadline(deadline, pings.ping(Ping::opaque())).await {
             Some(Ok(_)) => {}
             Some(Err(error)) => return error.into(),

@@ -9,6 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 use vltava_model::locking::MutexExt;
 
+use super::frame_scanner::FrameScanner;
 use crate::Connection;
 
 /// Shared by a socket, which the HTTP/2 library owns, and the connection's task.
@@ -18,11 +19,12 @@ struct ReadState {
     last_heard: Instant,
     /// The bytes that may be read before the next pause.
     allowance: usize,
+    frames: FrameScanner,
 }
 
 impl ReadMeter {
     pub fn new(allowance: usize) -> Self {
-        Self(Mutex::new(ReadState { last_heard: Instant::now(), allowance }))
+        Self(Mutex::new(ReadState { last_heard: Instant::now(), allowance, frames: FrameScanner::new() }))
     }
 
     /// When bytes last arrived, even if they were only a part of a frame or of a request that nobody reads.
@@ -39,10 +41,15 @@ impl ReadMeter {
         self.0.locked().allowance = allowance;
     }
 
-    fn record(&self, bytes: usize) {
+    pub fn has_unlimited_window(&self) -> bool {
+        self.0.locked().frames.has_unlimited_window()
+    }
+
+    fn record(&self, bytes: &mut [u8]) {
         let mut state = self.0.locked();
+        state.frames.scan(bytes);
         state.last_heard = Instant::now();
-        state.allowance = state.allowance.saturating_sub(bytes);
+        state.allowance = state.allowance.saturating_sub(bytes.len());
     }
 }
 
@@ -62,8 +69,8 @@ impl AsyncRead for MeteredSocket {
         }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.socket).poll_read(context, buffer))?;
-        let bytes = buffer.filled().len() - before;
-        if bytes > 0 {
+        let bytes = &mut buffer.filled_mut()[before..];
+        if !bytes.is_empty() {
             self.meter.record(bytes);
         }
         Poll::Ready(Ok(()))

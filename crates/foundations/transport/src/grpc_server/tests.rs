@@ -424,6 +424,19 @@ async fn a_client_that_freezes_during_a_download_is_closed_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_proxy_without_flow_control_may_stop_reading() {
+    let server = Server::start();
+    let handshake = h2::client::Builder::new().initial_window_size((1 << 31) - 1).handshake(server.pipe());
+    let (client, connection) = handshake.await.unwrap();
+    let mut connection = Box::pin(connection);
+    assert!(timeout(KEEPALIVE, &mut connection).await.is_err());
+    sleep(60 * KEEPALIVE).await;
+    tokio::spawn(connection);
+    let mut client: SendRequest<Bytes> = client.ready().await.unwrap();
+    client.send_request(request(), true).unwrap().0.await.expect("the connection is open");
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_stall_handler_resets_only_the_response_that_is_not_read() {
     let server = Server::start();
     let mut builder = h2::client::Builder::new();

@@ -4,32 +4,34 @@ use vltava_model::TopicPartition;
 use vltava_model::seeded::{SeededBug, seeded};
 
 use super::ConsumerGroup;
-use super::member::PartitionEpochs;
 use crate::group_step::GroupStep;
 use crate::ids::MemberId;
 
 impl ConsumerGroup {
     /// Reconciles a member as far as its reported partitions allow; `None` means that they are unchanged.
     ///
-    /// Its epoch rises only after it has revoked all partitions outside its target. So the next owner of each
-    /// has a higher epoch than this member had while it owned it.
+    /// Each revoked partition is free as soon as the member no longer reports it, so that a slow one holds up no other.
+    /// The member's epoch rises only after it has revoked all. So the next owner of each has a higher epoch than this
+    /// member had while it owned it.
     pub(super) fn reconcile(&mut self, step: &GroupStep, id: &MemberId, owned: Option<&[TopicPartition]>) {
         let Some(mut member) = self.members.get(id).cloned() else { return };
-        let still_owns = |partitions: &PartitionEpochs| {
-            owned.is_none_or(|owned| owned.iter().any(|partition| partitions.contains_key(partition)))
-        };
         let mut revoked = Vec::new();
         // First the partitions that it was asked to revoke, then those missing from the newest target, which
         // it may not know yet.
         for _ in 0..2 {
             if !member.revoking.is_empty() {
-                if still_owns(&member.revoking) {
+                if let Some(owned) = owned {
+                    let mut released = std::mem::take(&mut member.revoking);
+                    member.revoking =
+                        owned.iter().filter_map(|it| Some((*it, released.remove(it)?))).collect();
+                    revoked.extend(released);
+                }
+                if !member.revoking.is_empty() {
                     member
                         .rebalance_deadline
                         .get_or_insert(step.context.now.after(member.metadata.rebalance_timeout));
                     break;
                 }
-                revoked.extend(std::mem::take(&mut member.revoking));
                 member.rebalance_deadline = None;
             }
             for partition in member.partitions_to_revoke() {

@@ -102,7 +102,11 @@ impl Committer {
                 return nothing.map(drop);
             }
         };
-        let outcome = self.commit(&mut group);
+        let began = Instant::now();
+        let submitted_at = group.callbacks.first().map_or(began, |(_, reservation)| reservation.reserved_at);
+        lock(&self.shared.commit_times).begin(submitted_at);
+        let outcome = self.commit(&mut group, began);
+        lock(&self.shared.commit_times).end(began, Instant::now());
         if let Err(error) = &outcome {
             self.shared.fail(error);
         }
@@ -126,8 +130,7 @@ impl Committer {
     }
 
     /// Makes the entries durable, as one group unless they are too large for it.
-    fn commit(&mut self, group: &mut PendingGroup) -> Result<(), JournalError> {
-        let mut began = Instant::now();
+    fn commit(&mut self, group: &mut PendingGroup, mut began: Instant) -> Result<(), JournalError> {
         let synced_early: Segments = group.early_sync.iter().flat_map(|it| it.segments.clone()).collect();
         if !seeded(SeededBug::WritesFrameBeforeSegmentSync) {
             group.early_sync.take().map_or(Ok(()), EarlySync::wait)?;

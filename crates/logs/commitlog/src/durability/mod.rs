@@ -31,6 +31,7 @@
 mod checkpointer;
 mod claim;
 mod commit;
+mod commit_times;
 mod dirty;
 mod durable_end;
 mod entry;
@@ -72,6 +73,7 @@ use shared::{
 use vltava_storage::{Storage, StorageFile};
 
 pub use claim::CommitClaim;
+pub use commit_times::{JournalPace, PACE_PERIOD};
 pub use durable_end::DurableEnd;
 pub use entry::{EntryBody, JournalEntry, RecoveredBody, RecoveredFrame};
 pub use error::{CompletionCallback, JournalError, RecoverError, RefusedSubmission, SubmitError};
@@ -294,6 +296,16 @@ impl Journal {
 
     pub fn metrics(&self) -> JournalMetricsSnapshot {
         self.shared.metrics.snapshot()
+    }
+
+    pub fn pace(&self) -> JournalPace {
+        lock(&self.shared.commit_times).pace(Instant::now())
+    }
+
+    /// Commits an empty group, so that [`Self::pace`] is current although nothing is written.
+    pub fn probe(&self) {
+        // A full queue needs no probe, and a failure has been reported to the observer.
+        let _ = self.submit(Vec::new(), Box::new(|_| ()));
     }
 
     pub fn failure(&self) -> Option<JournalError> {

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::time::Instant;
 
 /// Counts the submissions in the queue.
 #[derive(Debug)]
@@ -19,6 +20,7 @@ pub(super) struct Admission {
 pub(super) struct Reservation {
     admission: Arc<Admission>,
     bytes: u64,
+    pub reserved_at: Instant,
 }
 
 impl Admission {
@@ -32,7 +34,7 @@ impl Admission {
         let before = self.submissions.fetch_add(1, Ordering::AcqRel);
         let bytes_before = self.bytes.fetch_add(bytes, Ordering::AcqRel);
         // From here on, dropping it releases both.
-        let reservation = Reservation { admission: Arc::clone(self), bytes };
+        let reservation = Reservation { admission: Arc::clone(self), bytes, reserved_at: Instant::now() };
         let fits = before == 0 || before < self.submissions_max && bytes_before + bytes <= self.bytes_max;
         fits.then_some(reservation)
     }

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
+use super::commit_times::CommitTimes;
 use super::dirty::DirtySegments;
 use super::erasure::{Erasure, FileContents};
 use super::error::{CompletionCallback, JournalError, failed};
@@ -33,6 +34,7 @@ pub(super) struct JournalShared {
     pub salt: u64,
     pub observer: Arc<dyn JournalObserver>,
     pub metrics: JournalMetrics,
+    pub commit_times: Mutex<CommitTimes>,
     /// Never locked together with `state`.
     pub dirty: Mutex<DirtySegments>,
     failure: OnceLock<JournalError>,
@@ -267,6 +269,7 @@ impl JournalShared {
             salt,
             observer,
             metrics: JournalMetrics::default(),
+            commit_times: Mutex::default(),
             dirty: Mutex::default(),
             failure: OnceLock::new(),
             generation: Mutex::new(generation),

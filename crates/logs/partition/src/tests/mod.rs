@@ -5,6 +5,7 @@ mod handover;
 mod isr;
 mod leading;
 mod leaving_replicas;
+mod paces;
 mod racks;
 mod stalls;
 mod stored_watermark;
@@ -64,6 +65,7 @@ fn assigned(state: PartitionState) -> Event {
 struct Harness {
     machine: Partition,
     now: Duration,
+    paces: Paces,
     tokens: u64,
     /// Where the log's first batch begins, if not at its start.
     first_batch: Option<Offset>,
@@ -93,6 +95,7 @@ impl Harness {
         Self {
             machine,
             now: Duration::from_secs(100),
+            paces: Paces::default(),
             tokens: 0,
             first_batch: None,
             stream: StreamNumber::default(),
@@ -101,7 +104,7 @@ impl Harness {
 
     fn step(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
-        self.machine.step(event, Time::new(self.now), &mut effects);
+        self.machine.step(event, Time::new(self.now), &self.paces, &mut effects);
         effects
     }
 

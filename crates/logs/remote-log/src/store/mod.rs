@@ -33,7 +33,6 @@ use self::directory::Directory;
 use self::error::RequestError;
 pub use self::error::StoreError;
 pub(crate) use self::object_writer::ObjectWriter;
-use self::runtime::StoreRuntime;
 use self::upload_window::UploadWindow;
 use self::watchdog::Watchdog;
 
@@ -54,7 +53,7 @@ pub struct Store(Arc<Shared>);
 struct Shared {
     backend: Arc<dyn Backend>,
     url: String,
-    runtime: StoreRuntime,
+    runtime: vltava_threads::SideRuntime,
     timeout: Duration,
     window: UploadWindow,
     /// Mistakes in the environment. They are appended to errors, which they may explain.
@@ -77,7 +76,7 @@ impl Shared {
         Self {
             backend: Arc::new(backend),
             url,
-            runtime: StoreRuntime::default(),
+            runtime: vltava_threads::SideRuntime::default(),
             timeout: LONG_TIMEOUT,
             window: UploadWindow::new(),
             warnings: Vec::new(),
@@ -114,7 +113,7 @@ impl Store {
         for warning in &shared.warnings {
             tracing::warn!("{warning}");
         }
-        shared.runtime = StoreRuntime::start().map_err(|error| failed(&error))?;
+        shared.runtime = runtime::start().map_err(|error| failed(&error))?;
         Ok(Self(Arc::new(shared)))
     }
 

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use object_store::PutPayload;
 use tokio::task::JoinSet;
+use vltava_threads::join_next;
 
 use super::backend::{Part, WriteMode};
-use super::runtime::join_next;
 use super::{LONG_TIMEOUT, RequestKind, Store, StoreError};
 
 /// Stores want at least 5 MiB, and some want all parts but the last to be equal.

@@ -3,10 +3,9 @@
 use std::fmt;
 use std::sync::Arc;
 
-use imbl::ordset::DiffItem;
-use imbl::{OrdMap, OrdSet};
+use imbl::{OrdMap, OrdSet, ordmap, ordset};
 use vltava_model::Level;
-use vltava_model::access::{Acl, QuotaEntity, QuotaKey, ResourceType, ScramCredential, ScramMechanism};
+use vltava_model::access::{Acl, QuotaEntity, QuotaKey, ScramCredential, ScramMechanism};
 use vltava_proto::v1;
 
 use crate::access::{acl_from_proto, credential_from_proto, mechanism_from_proto, quota_from_proto};
@@ -49,12 +48,23 @@ impl AccessImage {
         self.acls.iter()
     }
 
-    /// The topic ACLs that only one of two images has. Visits only the differences.
-    pub(crate) fn topic_acls_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = &'a Acl> {
-        let changed = before.acls.diff(&self.acls).map(|change| match change {
-            DiffItem::Add(acl) | DiffItem::Remove(acl) => acl,
-        });
-        changed.filter(|acl| acl.resource == ResourceType::Topic)
+    /// The ACLs that only one of two images has. Visits only the differences.
+    pub fn acls_changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = &'a Acl> {
+        before.acls.diff(&self.acls).map(|change| match change {
+            ordset::DiffItem::Add(acl) | ordset::DiffItem::Remove(acl) => acl,
+        })
+    }
+
+    /// The quotas that were set, changed or removed since an earlier image. Visits only the differences.
+    pub fn quotas_changed_since<'a>(
+        &'a self,
+        before: &'a Self,
+    ) -> impl Iterator<Item = &'a (QuotaEntity, QuotaKey)> {
+        before.quotas.diff(&self.quotas).map(|change| match change {
+            ordmap::DiffItem::Add(quota, _)
+            | ordmap::DiffItem::Remove(quota, _)
+            | ordmap::DiffItem::Update { new: (quota, _), .. } => quota,
+        })
     }
 
     pub fn contains(&self, acl: &Acl) -> bool {

@@ -1,5 +1,6 @@
 //! Topics and their partitions. Knows nothing of configs and brokers.
 
+use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::ordmap::DiffItem;
@@ -233,6 +234,11 @@ impl TopicsImage {
     /// All live topics, by name.
     pub fn iter_by_name(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
         self.by_name.values().filter_map(|id| self.live.get(*id))
+    }
+
+    /// The sorted names of the live topics, from `first` on.
+    pub fn names_from(&self, first: &str) -> impl Iterator<Item = &Arc<str>> + use<'_> {
+        self.by_name.range::<_, str>((Bound::Included(first), Bound::Unbounded)).map(|(name, _)| name)
     }
 
     pub fn has_lost_names(&self) -> bool {

@@ -7,9 +7,9 @@ use vltava_model::configs::TopicConfig;
 
 use super::Config;
 use super::build::ConfigBuilder;
+use crate::memory_pools;
 
-/// This fraction of the memory is for requests of Kafka clients. As much again is for their responses, and
-/// for records written through gRPC. Half as much is for gRPC's receive windows.
+/// The fraction of the memory for `queued.max.request.bytes`, which sizes all [`memory_pools`].
 const REQUEST_DIVISOR: u64 = 8;
 
 /// The fraction of the memory for each of the smaller uses.
@@ -141,7 +141,7 @@ impl ConfigBuilder {
 
 /// Warns if all uses together may take more memory than there is, though each one fits.
 pub(super) fn check_sum(config: &Config, memory: Option<u64>) -> Option<String> {
-    let requests = 3 * config.limits.queued_max_bytes as u64;
+    let requests = memory_pools::total_bytes(config.limits.queued_max_bytes) as u64;
     let others = config.storage.cleaner_buffer_bytes + 2 * config.broker.replica_fetch_response_max_bytes;
     let sum = requests.saturating_add(others);
     let memory = memory.filter(|memory| sum > *memory)?;
@@ -198,7 +198,7 @@ mod tests {
             assert_eq!(lowered.limits.queued_max_bytes, 32 * MIB);
             assert_eq!(lowered.storage.cleaner_buffer_bytes, 8 << 20);
         }
-        let warnings = config(256 * MIB, &[("queued.max.request.bytes", 200 << 20)]).unwrap().warnings;
+        let warnings = config(256 * MIB, &[("queued.max.request.bytes", 64 << 20)]).unwrap().warnings;
         assert!(warnings[0].contains("is limited to 256 MiB"), "{warnings:?}");
     }
 
@@ -206,8 +206,8 @@ mod tests {
     fn requests_have_room_for_the_largest_batch() {
         let large = config(64 << 30, &[("message.max.bytes", 50_000_000)]).unwrap();
         assert_eq!(large.limits.request_max_bytes, 100 * MIB);
-        let small = config(300 * MIB, &[("message.max.bytes", 50_000_000)]).unwrap();
-        assert!(small.limits.request_max_bytes > 50_000_000);
+        let small = config(390 * MIB, &[("message.max.bytes", 52_000_000)]).unwrap();
+        assert!(small.limits.request_max_bytes > 52_000_000);
         assert!(small.limits.queued_max_bytes >= small.limits.request_max_bytes);
         assert_eq!(small.warnings, Vec::<String>::new());
         let refused = [("message.max.bytes", 50_000_000), ("queued.max.request.bytes", 20 << 20)];

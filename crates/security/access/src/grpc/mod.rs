@@ -247,7 +247,7 @@ impl ListenerAccess {
             )));
         }
         let AuthenticatedUser { name, expires, proof } =
-            self.authenticate(text).await.map_err(|refusal| {
+            self.authenticate(host, text).await.map_err(|refusal| {
                 self.audit_login(host, mechanism, Err(&refusal));
                 match mechanism {
                     Mechanism::OAuthBearer if refusal.is_retriable() => {

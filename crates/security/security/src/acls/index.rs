@@ -1,64 +1,76 @@
 //! The access control entries for one resource type, by caller and resource name. A decision reads only the
-//! entries that apply to it; all others cost only the steps of a binary search.
+//! entries that apply to it. The maps are persistent, so a changed copy shares all other entries.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::iter;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use imbl::OrdMap;
 use vltava_model::access::acl::ANY;
 use vltava_model::access::{Acl, AclHost, PatternType};
 
-use super::Requester;
+use super::{AclChange, Requester};
 use crate::principal::Principal;
 
 /// The principal of entries for everybody.
 const EVERYBODY: &str = "User:*";
 
 /// The entries for one resource type.
-#[derive(Debug)]
+#[derive(Clone, Default, PartialEq, Debug)]
 pub(super) struct AclIndex {
     /// By principal.
-    callers: BTreeMap<Arc<str>, Hosts>,
-    named: Names,
+    callers: OrdMap<Arc<str>, Hosts>,
+    /// The number of entries, of all principals.
+    named: ByName<usize>,
 }
 
 /// The entries of one principal.
-#[derive(Debug)]
+#[derive(Clone, Default, PartialEq, Debug)]
 struct Hosts {
-    patterns: BTreeMap<AclHost, Patterns>,
-    /// Those that the hosts have, the longest first. A lookup takes one step for each, however many subnets there are.
-    prefix_lengths: Vec<u8>,
+    patterns: OrdMap<AclHost, Patterns>,
+    prefix_lengths: Lengths<u8>,
 }
 
-impl Hosts {
-    fn new(acls: BTreeMap<AclHost, Vec<Acl>>) -> Self {
-        let lengths = BTreeSet::from_iter(acls.keys().filter_map(|host| host.prefix_length()));
-        Self {
-            patterns: acls.into_iter().map(|(host, acls)| (host, Patterns::new(acls))).collect(),
-            prefix_lengths: lengths.into_iter().rev().collect(),
+/// The number of entries for each length of a prefix. A lookup takes one step for each length, however many prefixes
+/// there are.
+#[derive(Clone, Default, PartialEq, Debug)]
+struct Lengths<L>(BTreeMap<L, usize>);
+
+impl<L: Ord + Copy> Lengths<L> {
+    fn apply(&mut self, change: AclChange, length: L) {
+        let count = self.0.entry(length).or_default();
+        change.count(count);
+        if *count == 0 {
+            self.0.remove(&length);
         }
     }
 
+    /// The longest comes first.
+    fn up_to(&self, max: L) -> impl Iterator<Item = L> {
+        self.0.range(..=max).rev().map(|(length, _)| *length)
+    }
+}
+
+impl Hosts {
     fn matching(&self, address: IpAddr) -> impl Iterator<Item = &Patterns> {
         let subnets =
-            self.prefix_lengths.iter().filter_map(move |length| AclHost::subnet_of(address, *length));
+            self.prefix_lengths.up_to(u8::MAX).filter_map(move |length| AclHost::subnet_of(address, length));
         subnets.chain([AclHost::ALL]).filter_map(|host| self.patterns.get(&host))
     }
 }
 
 impl AclIndex {
-    pub(super) fn new(acls: Vec<Acl>) -> Self {
-        let named = Names::new(&acls);
-        let mut callers: BTreeMap<Arc<str>, BTreeMap<_, Vec<Acl>>> = BTreeMap::new();
-        for acl in acls {
-            // An invalid host matches nobody, but the entry still names the resource.
-            if let Some(host) = AclHost::parse(&acl.host) {
-                callers.entry(acl.principal.clone()).or_default().entry(host).or_default().push(acl);
+    pub(super) fn apply(&mut self, change: AclChange, acl: &Acl) {
+        self.named.update(change, acl, |count| change.count(count));
+        // An invalid host matches nobody, but the entry still names the resource.
+        let Some(host) = AclHost::parse(&acl.host) else { return };
+        update(&mut self.callers, acl.principal.clone(), |hosts| {
+            if let Some(length) = host.prefix_length() {
+                hosts.prefix_lengths.apply(change, length);
             }
-        }
-        let callers = callers.into_iter().map(|(principal, acls)| (principal, Hosts::new(acls)));
-        Self { callers: callers.collect(), named }
+            update(&mut hosts.patterns, host, |patterns| patterns.apply(change, acl));
+        });
     }
 
     /// The entries for a caller: its own, its groups' and everybody's, for all hosts that include its address.
@@ -72,12 +84,12 @@ impl AclIndex {
 
     /// Whether any entry names this resource, for any principal.
     pub(super) fn names(&self, name: &str) -> bool {
-        self.named.contain(name)
+        self.named.matching(name).any(|count| *count > 0)
     }
 
     /// Whether any entry names all resources, for any principal.
     pub(super) fn names_all(&self) -> bool {
-        self.named.all
+        self.named.all > 0
     }
 }
 
@@ -89,145 +101,83 @@ pub(super) fn is_for_all(acl: &Acl) -> bool {
     }
 }
 
-/// Entries by the resources that they name.
-#[derive(Debug)]
-pub(super) struct Patterns {
-    /// Entries for all resources.
-    for_all: Vec<Acl>,
-    /// All other entries, sorted by name.
-    named: Vec<Pattern>,
-}
-
-/// The entries with one name.
-#[derive(Debug)]
-struct Pattern {
-    name: Arc<str>,
-    literal: Vec<Acl>,
-    prefixed: Vec<Acl>,
-    /// The index of the longest proper prefix of this name that has prefixed entries.
-    ///
-    /// Prefixes of a text are sorted before it, and all names between them have the same prefix. So the last
-    /// name up to a text, and then these links, lead to all prefixes of the text.
-    shorter: Option<usize>,
-}
+/// Sorted entries by the resources that they name.
+#[derive(Clone, Default, PartialEq, Debug)]
+pub(super) struct Patterns(ByName<Vec<Acl>>);
 
 impl Patterns {
-    fn new(mut acls: Vec<Acl>) -> Self {
-        acls.sort_by(|a, b| a.name.cmp(&b.name));
-        let mut for_all = Vec::new();
-        let mut named: Vec<Pattern> = Vec::new();
-        // The prefixes of the latest name, by length.
-        let mut open: Vec<usize> = Vec::new();
-        for acl in acls {
-            if is_for_all(&acl) {
-                for_all.push(acl);
-                continue;
-            }
-            if named.last().is_none_or(|last| last.name != acl.name) {
-                if named.last().is_some_and(|last| !last.prefixed.is_empty()) {
-                    open.push(named.len() - 1);
-                }
-                while open.pop_if(|prefix| !acl.name.starts_with(&*named[*prefix].name)).is_some() {}
-                let shorter = open.last().copied();
-                named.push(Pattern { name: acl.name.clone(), literal: vec![], prefixed: vec![], shorter });
-            }
-            if let Some(pattern) = named.last_mut() {
-                match acl.pattern {
-                    PatternType::Literal => pattern.literal.push(acl),
-                    PatternType::Prefixed => pattern.prefixed.push(acl),
-                }
-            }
-        }
-        Self { for_all, named }
+    fn apply(&mut self, change: AclChange, acl: &Acl) {
+        self.0.update(change, acl, |acls| match (change, acls.binary_search(acl)) {
+            (AclChange::Added, Ok(at) | Err(at)) => acls.insert(at, acl.clone()),
+            (AclChange::Removed, at) => drop(acls.remove(at.expect("only an added entry is removed"))),
+        });
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Acl> {
-        self.for_all
-            .iter()
-            .chain(self.named.iter().flat_map(|named| named.literal.iter().chain(&named.prefixed)))
+        let ByName { all, literal, prefixed, .. } = &self.0;
+        iter::once(all).chain(literal.values()).chain(prefixed.values()).flatten()
     }
 
     /// The entries that apply to the resource `name`, the most specific ones first.
     pub(super) fn matching<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Acl> {
-        let last = self.last_up_to(name);
-        let literal = last.map(|last| &self.named[last]).filter(|last| *last.name == *name);
-        literal
-            .into_iter()
-            .flat_map(|pattern| &pattern.literal)
-            .inspect(|_| step())
-            .chain(self.prefix_matches(last, name))
+        self.0.matching(name).flatten().inspect(|_| step())
     }
 
     /// The entries that apply to all resources whose names begin with `start`.
     pub(super) fn matching_prefix<'a>(&'a self, start: &str) -> impl Iterator<Item = &'a Acl> {
-        self.prefix_matches(self.last_up_to(start), start)
-    }
-
-    /// The index of the last name that is not greater.
-    fn last_up_to(&self, name: &str) -> Option<usize> {
-        let after = self.named.partition_point(|pattern| {
-            step();
-            *pattern.name <= *name
-        });
-        after.checked_sub(1)
-    }
-
-    /// The prefixed entries for prefixes of `name`, and those for all resources. `last` is from
-    /// [`Self::last_up_to`].
-    fn prefix_matches<'a>(&'a self, last: Option<usize>, name: &str) -> impl Iterator<Item = &'a Acl> {
-        iter::successors(last, move |pattern| self.named[*pattern].shorter)
-            .map(move |pattern| &self.named[pattern])
-            .inspect(|_| step())
-            .filter(move |pattern| name.starts_with(&*pattern.name))
-            .flat_map(|pattern| &pattern.prefixed)
-            .chain(&self.for_all)
-            .inspect(|_| step())
+        self.0.matching_prefix(start).flatten().inspect(|_| step())
     }
 }
 
-/// All names in the entries of one resource type.
-#[derive(Default, Debug)]
-struct Names {
-    all: bool,
-    literal: Vec<Arc<str>>,
-    /// None is a prefix of another one, so only the last one up to a name can be its prefix.
-    prefixes: Vec<Arc<str>>,
+/// A value for each pattern of names.
+#[derive(Clone, Default, PartialEq, Debug)]
+struct ByName<V: Clone> {
+    all: V,
+    literal: OrdMap<Arc<str>, V>,
+    prefixed: OrdMap<Arc<str>, V>,
+    prefix_lengths: Lengths<usize>,
 }
 
-impl Names {
-    fn new(acls: &[Acl]) -> Self {
-        let mut names = Self::default();
-        for acl in acls {
-            match acl.pattern {
-                _ if is_for_all(acl) => names.all = true,
-                PatternType::Literal => names.literal.push(acl.name.clone()),
-                PatternType::Prefixed => names.prefixes.push(acl.name.clone()),
+impl<V: Clone + Default + PartialEq> ByName<V> {
+    fn update(&mut self, change: AclChange, acl: &Acl, apply: impl FnOnce(&mut V)) {
+        match acl.pattern {
+            _ if is_for_all(acl) => apply(&mut self.all),
+            PatternType::Literal => update(&mut self.literal, acl.name.clone(), apply),
+            PatternType::Prefixed => {
+                self.prefix_lengths.apply(change, acl.name.len());
+                update(&mut self.prefixed, acl.name.clone(), apply);
             }
         }
-        names.literal.sort();
-        names.literal.dedup();
-        names.prefixes.sort();
-        names.prefixes.dedup_by(|longer, shorter| longer.starts_with(&**shorter));
-        names
     }
 
-    fn contain(&self, name: &str) -> bool {
-        let last = |names: &[Arc<str>]| {
-            let after = names.partition_point(|other| {
-                step();
-                **other <= *name
-            });
-            after.checked_sub(1)
-        };
-        self.all
-            || last(&self.literal).is_some_and(|last| *self.literal[last] == *name)
-            || last(&self.prefixes).is_some_and(|last| name.starts_with(&*self.prefixes[last]))
+    fn matching<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a V> {
+        self.literal.get(name).into_iter().chain(self.matching_prefix(name))
+    }
+
+    /// The values for the prefixes of `name`, the longest first, and then the one for all names.
+    fn matching_prefix<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a V> {
+        let lengths = self.prefix_lengths.up_to(name.len()).inspect(|_| step());
+        let prefixes = lengths.filter_map(|length| self.prefixed.get(name.get(..length)?));
+        prefixes.chain([&self.all])
+    }
+}
+
+/// Changes a value of a map in which absence stands for the default.
+fn update<K: Ord + Clone, V: Clone + Default + PartialEq>(
+    map: &mut OrdMap<K, V>,
+    key: K,
+    change: impl FnOnce(&mut V),
+) {
+    let value = map.entry(key.clone()).or_default();
+    change(value);
+    if *value == V::default() {
+        map.remove(&key);
     }
 }
 
 #[cfg(test)]
 thread_local! {
-    /// The number of steps of all lookups so far: entries, patterns, and names in binary searches.
+    /// The number of steps of all lookups so far: entries, and searches for a prefix.
     pub(super) static STEPS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 

@@ -38,13 +38,28 @@ pub struct AuthorizerSettings {
     pub allow_if_no_acl: bool,
 }
 
-/// Decides by access control lists. It never changes: when an entry does, a new one is built, which takes a
-/// few milliseconds for 10,000 entries.
-#[derive(Debug)]
+/// Decides by access control lists. Copying it, and changing an entry, do not depend on the number of entries.
+#[derive(Clone, Debug)]
 pub struct Authorizer {
     settings: AuthorizerSettings,
     resources: BTreeMap<ResourceType, AclIndex>,
-    has_group_denial: bool,
+    group_denials: usize,
+}
+
+/// What has happened to an entry.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AclChange {
+    Added,
+    Removed,
+}
+
+impl AclChange {
+    fn count(self, entries: &mut usize) {
+        match self {
+            Self::Added => *entries += 1,
+            Self::Removed => *entries -= 1,
+        }
+    }
 }
 
 /// The principals whose ACLs apply to a request.
@@ -103,19 +118,22 @@ impl fmt::Display for DecisionReason<'_> {
 impl Authorizer {
     /// Builds an index of all entries.
     pub fn new(settings: AuthorizerSettings, acls: impl IntoIterator<Item = Acl>) -> Self {
-        let mut resources: BTreeMap<_, Vec<Acl>> = BTreeMap::new();
-        let mut has_group_denial = false;
-        for acl in acls {
-            has_group_denial |= acl.permission == Permission::Deny && acl.principal.starts_with(GROUP_PREFIX);
-            resources.entry(acl.resource).or_default().push(acl);
+        let mut authorizer = Self { settings, resources: BTreeMap::new(), group_denials: 0 };
+        acls.into_iter().for_each(|acl| authorizer.apply(AclChange::Added, &acl));
+        authorizer
+    }
+
+    /// # Panics
+    /// If a removed entry was not added before.
+    pub fn apply(&mut self, change: AclChange, acl: &Acl) {
+        if acl.permission == Permission::Deny && acl.principal.starts_with(GROUP_PREFIX) {
+            change.count(&mut self.group_denials);
         }
-        let resources =
-            resources.into_iter().map(|(resource, acls)| (resource, AclIndex::new(acls))).collect();
-        Self { settings, resources, has_group_denial }
+        self.resources.entry(acl.resource).or_default().apply(change, acl);
     }
 
     pub fn has_group_denial(&self) -> bool {
-        self.settings.enabled && self.has_group_denial
+        self.settings.enabled && self.group_denials > 0
     }
 
     /// Whether `requester` on `host` may do `operation` on the resource `name`.
@@ -193,7 +211,7 @@ impl Authorizer {
             Some(Decision { allowed: true, reason: DecisionReason::Disabled })
         } else if self.settings.super_users.contains(requester.user) {
             Some(Decision { allowed: true, reason: DecisionReason::SuperUser })
-        } else if self.has_group_denial && requester.groups.is_none() {
+        } else if self.group_denials > 0 && requester.groups.is_none() {
             Some(Decision { allowed: false, reason: DecisionReason::UnknownGroups })
         } else {
             None

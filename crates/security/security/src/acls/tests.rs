@@ -271,7 +271,7 @@ fn scan(
     !decides(Permission::Deny) && (decides(Permission::Allow) || named.is_empty() && settings.allow_if_no_acl)
 }
 
-const NAMES: &[&str] = &["", "*", "a", "ab", "aba", "abab", "abb", "b", "ba", "bab", "c"];
+const NAMES: &[&str] = &["", "*", "a", "ab", "aba", "abab", "abb", "b", "ba", "bab", "c", "cé", "cê"];
 const PRINCIPALS: &[&str] = &["User:a", "User:b", "User:*", "Group:a"];
 const HOSTS: &[&str] = &["*", "10.0.0.1", "10.0.0.2", "nowhere"];
 const OPERATIONS: &[AclOperation] =
@@ -297,6 +297,19 @@ proptest! {
     #![proptest_config(Config {
         cases: 500, rng_seed: RngSeed::Fixed(0x5eed), failure_persistence: None, ..Config::default()
     })]
+
+    #[test]
+    fn removed_entries_leave_no_trace(acls in prop::collection::vec((any_acl(), any::<bool>()), 1..14)) {
+        let mut changed = Authorizer::new(settings(), acls.iter().map(|(acl, _)| acl.clone()));
+        let mut kept = Vec::new();
+        for (acl, is_kept) in acls {
+            if is_kept { kept.push(acl) } else { changed.apply(AclChange::Removed, &acl) }
+        }
+        let built = Authorizer::new(settings(), kept);
+        let topics = |it: &Authorizer| it.resources.get(&ResourceType::Topic).cloned().unwrap_or_default();
+        prop_assert_eq!(topics(&changed), topics(&built));
+        prop_assert_eq!(changed.group_denials, built.group_denials);
+    }
 
     #[test]
     fn the_index_decides_as_a_scan_does(acls in prop::collection::vec(any_acl(), 0..14), allow_if_no_acl: bool) {
@@ -352,7 +365,6 @@ fn entries_that_do_not_concern_a_decision_do_not_slow_it_down() {
     for (kind, unrelated) in unrelated {
         let few = steps(unrelated, 100);
         let many = steps(unrelated, 10_000);
-        // A binary search takes 7 steps more for a hundred times as many, and there are at most eight.
-        assert!(many <= few + 8 * 7, "{kind}: {few} steps with 100 entries, {many} with 10,000");
+        assert!(many <= few, "{kind}: {few} steps with 100 entries, {many} with 10,000");
     }
 }

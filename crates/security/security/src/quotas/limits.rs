@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use imbl::OrdMap;
 use vltava_model::access::{QuotaEntity, QuotaKey};
 
 /// The user and the client id of a request.
@@ -28,7 +29,7 @@ pub(super) enum Scope {
     Client,
 }
 
-/// All configured quotas.
+/// All configured quotas. A changed copy shares all other quotas.
 #[derive(Clone, Default, Debug)]
 pub struct QuotaLimits {
     clients: BTreeMap<QuotaKey, ClientLimits>,
@@ -51,29 +52,39 @@ struct UserLimits {
 
 /// Values for some names, and a default for all others.
 #[derive(Clone, Debug)]
-struct WithDefault<K, V> {
-    named: BTreeMap<K, V>,
+struct WithDefault<K: Ord + Clone, V: Clone> {
+    named: OrdMap<K, V>,
     default: Option<V>,
 }
 
-impl<K, V> Default for WithDefault<K, V> {
+impl<K: Ord + Clone, V: Clone> Default for WithDefault<K, V> {
     fn default() -> Self {
-        Self { named: BTreeMap::new(), default: None }
+        Self { named: OrdMap::new(), default: None }
     }
 }
 
-impl<K: Ord, V> WithDefault<K, V> {
-    fn set(&mut self, name: Option<K>, value: V) {
-        match name {
-            Some(name) => drop(self.named.insert(name, value)),
-            None => self.default = Some(value),
+impl<K: Ord + Clone, V: Clone> WithDefault<K, V> {
+    fn get(&self, name: Option<&K>) -> Option<&V> {
+        name.map_or(self.default.as_ref(), |name| self.named.get(name))
+    }
+
+    fn set(&mut self, name: Option<K>, value: Option<V>) {
+        match (name, value) {
+            (Some(name), Some(value)) => drop(self.named.insert(name, value)),
+            (Some(name), None) => drop(self.named.remove(&name)),
+            (None, value) => self.default = value,
         }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.named.is_empty() && self.default.is_none()
     }
 }
 
 impl QuotaLimits {
-    /// Sets the quota of an entity, in units per second.
-    fn set(&mut self, entity: QuotaEntity, key: QuotaKey, limit: f64) {
+    /// Sets the quota of an entity, in units per second, or removes it. Ignores entities that can't have the quota,
+    /// and invalid addresses: controllers accept neither.
+    pub fn set(&mut self, entity: QuotaEntity, key: QuotaKey, limit: Option<f64>) {
         match entity {
             _ if !key.applies_to(&entity) => {}
             QuotaEntity::Ip(None) => self.connections.set(None, limit),
@@ -87,16 +98,14 @@ impl QuotaLimits {
                     self.clients.entry(key).or_default().clients.set(client_id, limit);
                 }
             }
-            QuotaEntity::Client { user: Some(user), client_id } => {
+            QuotaEntity::Client { user: Some(name), client_id } => {
                 let users = &mut self.clients.entry(key).or_default().users;
-                let user = match user {
-                    Some(name) => users.named.entry(name).or_default(),
-                    None => users.default.get_or_insert_default(),
-                };
+                let mut user = users.get(name.as_ref()).cloned().unwrap_or_default();
                 match client_id {
                     Some(client_id) => user.clients.set(client_id, limit),
-                    None => user.own = Some(limit),
+                    None => user.own = limit,
                 }
+                users.set(name, (user.own.is_some() || !user.clients.is_empty()).then_some(user));
             }
         }
     }
@@ -123,11 +132,10 @@ impl QuotaLimits {
 }
 
 impl FromIterator<(QuotaEntity, QuotaKey, f64)> for QuotaLimits {
-    /// Ignores entities that can't have the quota, and invalid addresses: controllers accept neither.
     fn from_iter<I: IntoIterator<Item = (QuotaEntity, QuotaKey, f64)>>(quotas: I) -> Self {
         let mut limits = Self::default();
         for (entity, key, limit) in quotas {
-            limits.set(entity, key, limit);
+            limits.set(entity, key, Some(limit));
         }
         limits
     }
@@ -163,13 +171,14 @@ mod tests {
             Scope::Client,
         ];
         let client = QuotaClient { user: "ann", id: "app" };
+        let quotas = (0..order.len()).map(|number| (entity(order[number]), ProducerByteRate, number as f64));
+        let mut limits: QuotaLimits = quotas.collect();
         for (first, scope) in scopes.into_iter().enumerate() {
-            let quotas =
-                (first..order.len()).map(|number| (entity(order[number]), ProducerByteRate, number as f64));
-            let limits: QuotaLimits = quotas.collect();
             assert_eq!(limits.of_client(ProducerByteRate, client), Some((first as f64, scope)));
+            limits.set(entity(order[first]), ProducerByteRate, None);
         }
-        assert_eq!(QuotaLimits::default().of_client(ProducerByteRate, client), None);
+        assert_eq!(limits.of_client(ProducerByteRate, client), None);
+        assert!(limits.clients[&ProducerByteRate].users.is_empty(), "removed quotas take no memory");
     }
 
     #[test]

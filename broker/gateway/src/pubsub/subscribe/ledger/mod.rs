@@ -23,7 +23,7 @@ use vltava_proto::v1::{
 
 use super::notices::{NoticeQueue, notice};
 use super::pace::Work;
-use super::window::{Allowance, DeliveryWindow};
+use super::window::{Allowance, DeliveryWindow, Guess};
 
 /// The shortest time between commits of acknowledged records.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
@@ -64,9 +64,19 @@ pub struct OpenDelivery {
     pub work: Work,
 }
 
+/// The only partition whose records may be delivered.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Confinement {
+    pub partition: TopicPartition,
+    /// When to ask again.
+    pub until: Instant,
+}
+
 pub struct DeliveryLedger {
     pub notices: NoticeQueue,
     window: DeliveryWindow,
+    /// The partition that was chosen for a guess, until the window has room again.
+    guessed: Option<TopicPartition>,
     lease: Duration,
     partitions: BTreeMap<TopicPartition, PartitionProgress>,
     revoked: BTreeSet<TopicPartition>,
@@ -86,6 +96,7 @@ impl DeliveryLedger {
         Self {
             notices,
             window,
+            guessed: None,
             lease,
             partitions: BTreeMap::new(),
             revoked: BTreeSet::new(),
@@ -162,6 +173,34 @@ impl DeliveryLedger {
         let progress = self.progress(partition);
         progress.is_overdue = false;
         progress.skipped_at = Some(now);
+    }
+
+    /// The offset after the delivered records of a partition that is being read.
+    pub fn position(&self, partition: TopicPartition) -> Offset {
+        self.partitions[&partition].position.expect("a partition is read only from a known position")
+    }
+
+    /// Keeps all that is sent on a guess in one partition, so that the others can be handed over at any time.
+    pub fn confinement(
+        &mut self,
+        now: Instant,
+        choose: impl FnOnce() -> Option<TopicPartition>,
+    ) -> Option<Confinement> {
+        let until = match self.window.guess(now) {
+            Guess::Needless => {
+                self.guessed = None;
+                return None;
+            }
+            Guess::Later(until) => until,
+            Guess::Confined(until) => {
+                self.guessed = self.guessed.or_else(choose);
+                until
+            }
+            Guess::Unconfined => return None,
+        };
+        let partition = self.guessed?;
+        self.window.extend_timeout();
+        Some(Confinement { partition, until })
     }
 
     /// How much of a partition's `available` records may be delivered now. If only the lease is missing, a commit

@@ -186,3 +186,31 @@ fn an_overdue_record_is_reported_until_it_is_acknowledged_and_a_skip_for_a_while
     ledger.skip_to(A, Offset::new(6));
     assert_eq!(confirmed_actions(&mut ledger, now + SKIP_REPORT_TIME), ["commit a 6"]);
 }
+
+#[test]
+fn guesses_stay_in_one_partition_until_the_window_has_room_or_the_silence_is_long() {
+    let start = Instant::now();
+    let at = |seconds| start + Duration::from_secs(seconds);
+    let window = DeliveryWindow::new(None, 5 * TIMEOUT, start);
+    let mut ledger = DeliveryLedger::new(window, NoticeQueue::new(false), LEASE, start);
+    assign(&mut ledger, A, Some(0), "");
+    assign(&mut ledger, B, Some(0), "");
+    let deliver = |ledger: &mut DeliveryLedger, partition, offset, now| {
+        let (first, work) = (Offset::new(offset), Work { records: 1, bytes: 100 });
+        ledger.deliver(OpenDelivery { partition, first, last: first, work }, Offset::new(offset + 1), now)
+    };
+    let only = |ledger: &mut DeliveryLedger, now, best| {
+        ledger.confinement(now, || Some(best)).map(|it| it.partition)
+    };
+    let first = deliver(&mut ledger, B, 0, start);
+    assert_eq!(only(&mut ledger, at(5), A), None);
+    assert_eq!(only(&mut ledger, at(6), A), Some(A));
+    let guessed: Vec<_> = (0..100).map(|offset| deliver(&mut ledger, A, offset, at(6))).collect();
+    assert_eq!(only(&mut ledger, at(35), B), Some(A));
+    assert_eq!(only(&mut ledger, at(36), B), None, "the partition may have too few records for a batch");
+    ledger.acknowledge(first, at(40));
+    assert_eq!(only(&mut ledger, at(50), B), Some(A), "another pause continues the same guess");
+    assert!(ledger.window.timeout() > 5 * TIMEOUT, "records are held back");
+    guessed.into_iter().for_each(|id| assert!(ledger.acknowledge(id, at(50))));
+    assert_eq!(only(&mut ledger, at(50), B), None);
+}

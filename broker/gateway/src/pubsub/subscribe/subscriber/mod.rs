@@ -215,6 +215,9 @@ impl Subscriber {
                 is_confirmed = true;
             }
             let now = Instant::now();
+            // Chunks without records do not count for the choice of a partition, and may come first afterwards.
+            self.pass_empty_chunks(now);
+            let confined_until = self.confine_buffer(now);
             self.pass_empty_chunks(now);
             let allowance = self.allowance(now);
             self.membership.send(self.ledger.take_actions(now));
@@ -225,10 +228,16 @@ impl Subscriber {
                 Allowance::Later(retry_at) => (false, retry_at),
             };
             let drained_at = self.pending_end.as_ref().map(|end| end.deadline);
-            let wake_at = [self.ledger.next_deadline(), self.buffer.evict_expired(now), retry_at, drained_at]
-                .into_iter()
-                .flatten()
-                .min();
+            let wake_at = [
+                self.ledger.next_deadline(),
+                self.buffer.evict_expired(now),
+                retry_at,
+                drained_at,
+                confined_until,
+            ]
+            .into_iter()
+            .flatten()
+            .min();
             let first_bytes = self.buffer.peek().map_or(0, |first| first.first_record_bytes());
             let writable =
                 async { (out.reserve().await, DeliveryCredit::acquire(memory, first_bytes).await) };

@@ -23,6 +23,16 @@ use crate::pubsub::subscribe::window::Allowance;
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Subscriber {
+    /// Keeps the records of other partitions out of the buffer during a guess. Returns when it has to be called again.
+    pub(super) fn confine_buffer(&mut self, now: Instant) -> Option<Instant> {
+        let confinement = self.ledger.confinement(now, || self.buffer.partition_for_guess());
+        match confinement {
+            Some(only) => self.buffer.confine(only.partition, |partition| self.ledger.position(partition)),
+            None => self.buffer.end_confinement(),
+        }
+        confinement.map(|it| it.until)
+    }
+
     /// Moves the positions over the first chunks that have nothing to deliver.
     pub(super) fn pass_empty_chunks(&mut self, now: Instant) {
         while self.pending_end.is_none()

@@ -2,7 +2,8 @@
 //!
 //! Whatever waits in the subscriber's buffer is repeated after a failure, and delays rebalances, so [`Pace`] keeps the
 //! window small. That must not starve a subscriber that collects records before it acknowledges them. When
-//! acknowledgements stop, the window therefore doubles repeatedly, and it keeps the size that has made them resume.
+//! acknowledgements stop, further records are therefore sent on a *guess*, and the window keeps the size that has made
+//! them resume. A guess can't be taken back if the handler was merely slow, so it stays in one partition.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,10 +20,10 @@ const BATCH_TIME: Duration = Duration::from_millis(500);
 const BATCH_TIME_PER_RECORD: Duration = Duration::from_millis(5);
 /// How long after an acknowledgement a delivery may be cut short to fill the window.
 const FILL_DELAY: Duration = Duration::from_millis(100);
-/// The longest wait before the window grows for a subscriber that has worked steadily.
+/// The longest wait before a guess for a subscriber that has worked steadily.
 const STEADY_DELAY_MAX: Duration = Duration::from_secs(60);
-/// After this many steps, the smallest window holds the most records of the largest usual size.
-const GROWTH_STEPS_MAX: u32 = 23;
+/// How long a guess stays in one partition without any acknowledgement. That one may have too few records for a batch.
+const CONFINEMENT_TIME: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Allowance {
@@ -32,11 +33,16 @@ pub enum Allowance {
     Later(Option<Instant>),
 }
 
-/// How the window grows while there are no acknowledgements.
-#[derive(Clone, Copy)]
-struct Growth {
-    delay: Duration,
-    step: Duration,
+/// What may be sent beyond the window.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Guess {
+    /// The window has room.
+    Needless,
+    /// Nothing, until this time.
+    Later(Instant),
+    /// The records of one partition, until this time.
+    Confined(Instant),
+    Unconfined,
 }
 
 struct QueuedDelivery {
@@ -64,7 +70,6 @@ pub struct DeliveryWindow {
     deliveries: BTreeMap<u64, QueuedDelivery>,
     /// The last acknowledgement, or the first delivery after all were acknowledged.
     progress_at: Instant,
-    unacknowledged_at_progress: Work,
     has_grown: bool,
     batch: Option<AcknowledgementBurst>,
     round: Round,
@@ -91,7 +96,6 @@ impl DeliveryWindow {
             unacknowledged: Work::default(),
             deliveries: BTreeMap::new(),
             progress_at: now,
-            unacknowledged_at_progress: Work::default(),
             has_grown: false,
             batch: None,
             round: Round::default(),
@@ -106,16 +110,12 @@ impl DeliveryWindow {
 
     /// How much may be sent now, if `available` records are ready.
     pub fn allow(&mut self, available: usize, now: Instant) -> Allowance {
-        let size = self.size();
-        if self.is_full(size) {
+        let guess = self.guess(now);
+        if guess != Guess::Needless {
             self.note_full();
-            let Growth { delay, step } = self.growth();
-            self.timeout_extension = delay + step * GROWTH_STEPS_MAX;
-            let growing_for = now.checked_duration_since(self.progress_at + delay);
-            let steps = growing_for.map_or(0, |time| 1 + time.div_duration_f64(step).min(64.0) as u32);
-            let start = size.combine(self.unacknowledged_at_progress, usize::max);
-            if steps == 0 || self.is_full(start.times(f64::from(steps).exp2())) {
-                return Allowance::Later(Some(self.progress_at + delay + step * steps));
+            self.extend_timeout();
+            if let Guess::Later(at) = guess {
+                return Allowance::Later(Some(at));
             }
             self.has_grown = true;
         }
@@ -146,32 +146,50 @@ impl DeliveryWindow {
         self.pace.size.combine(self.floor.unwrap_or_default(), usize::max)
     }
 
-    /// A subscriber that sets its own limit of records is paced only in bytes, which protects a slow link.
-    fn is_full(&self, size: Work) -> bool {
-        self.unacknowledged.bytes >= size.bytes
-            || (self.explicit_max.is_none() && self.unacknowledged.records >= size.records)
+    pub fn guess(&self, now: Instant) -> Guess {
+        let size = self.size();
+        // A subscriber that sets its own limit of records is paced only in bytes, which protects a slow link.
+        let has_room = self.unacknowledged.bytes < size.bytes
+            && (self.explicit_max.is_some() || self.unacknowledged.records < size.records);
+        if has_room {
+            return Guess::Needless;
+        }
+        let start = self.progress_at + self.guess_delay();
+        match start + self.confinement_time() {
+            _ if now < start => Guess::Later(start),
+            end if now < end => Guess::Confined(end),
+            _ => Guess::Unconfined,
+        }
     }
 
     /// A pause looks the same whether a handler is slow or collects records, so the default waits for slow handlers
     /// first. A short acknowledgement timeout shows that there are none. After steady work, a pause is more likely a
     /// hiccup, as when the handler's database fails over.
-    fn growth(&self) -> Growth {
-        let growth = match self.explicit_max {
-            Some(_) => Growth { delay: Duration::from_secs(1), step: Duration::from_millis(250) },
-            None => {
-                let steady_time = if self.floor.is_some() { Duration::ZERO } else { 4 * self.busy_time };
-                let delay = steady_time.clamp(Duration::from_secs(6), STEADY_DELAY_MAX);
-                Growth { delay, step: Duration::from_secs(1) }
-            }
+    fn guess_delay(&self) -> Duration {
+        let steady_time = if self.floor.is_some() { Duration::ZERO } else { 4 * self.busy_time };
+        let delay = match self.explicit_max {
+            Some(_) => Duration::from_secs(1),
+            None => steady_time.clamp(Duration::from_secs(6), STEADY_DELAY_MAX),
         };
-        let delay = growth.delay.max(self.last_latency * 3 / 2);
-        let half_timeout = self.acknowledge_timeout / 2;
-        Growth { delay: delay.min(half_timeout), step: growth.step.min(half_timeout / GROWTH_STEPS_MAX) }
+        delay.max(self.last_latency * 3 / 2).min(self.acknowledge_timeout / 2)
+    }
+
+    /// A subscriber that sets its own limit has asked for that many records.
+    fn confinement_time(&self) -> Duration {
+        match self.explicit_max {
+            Some(_) => Duration::ZERO,
+            None => CONFINEMENT_TIME.min(self.acknowledge_timeout / 2),
+        }
     }
 
     /// How long the oldest delivery may remain the oldest.
     pub fn timeout(&self) -> Duration {
         self.acknowledge_timeout + self.timeout_extension
+    }
+
+    /// Records are being held back, which the subscriber may be waiting for.
+    pub fn extend_timeout(&mut self) {
+        self.timeout_extension = self.guess_delay() + self.confinement_time();
     }
 
     /// Another delivery has become the oldest.
@@ -200,7 +218,6 @@ impl DeliveryWindow {
             self.deliveries.remove(&id);
         }
         self.unacknowledged = self.unacknowledged.minus(work);
-        self.unacknowledged_at_progress = self.unacknowledged;
         self.progress_at = now;
         self.measure_batch(work, now);
         if self.round_start.is_some_and(|start| start <= id) {

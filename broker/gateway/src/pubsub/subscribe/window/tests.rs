@@ -207,8 +207,8 @@ fn a_subscriber_that_acknowledges_on_a_timer_reaches_the_whole_window_within_ten
 #[test]
 fn a_subscriber_that_collects_records_waits_only_for_its_first_batch() {
     for (explicit_max, timeout, batch, first_within) in [
-        (None, TIMEOUT, 1000, 18),
-        (None, TIMEOUT, 2000, 20),
+        (None, TIMEOUT, 1000, 8),
+        (None, TIMEOUT, 2000, 9),
         (None, Duration::from_secs(3), 1000, 4),
         (Some(1000), TIMEOUT, 1000, 3),
         (Some(7777), TIMEOUT, 7777, 10),

@@ -33,6 +33,19 @@ fn a_partition_moves_after_its_owner_revokes_it() {
 }
 
 #[test]
+fn a_partition_that_is_slow_to_revoke_holds_up_no_other() {
+    let mut fixture = Fixture::new(&[("t", 4)]);
+    fixture.heartbeat(joining("a", &["t"]));
+    fixture.wait(2);
+    fixture.heartbeat(joining("b", &["t"]));
+    assert_eq!(fixture.heartbeat(heartbeat("a", 1)), (1, Some(vec![0, 1])));
+    assert_eq!(fixture.heartbeat(owning("a", 1, &[0, 1, 2])).0, 1, "its epoch waits for all");
+    assert_eq!(fixture.heartbeat(heartbeat("b", 2)), (2, Some(vec![3])));
+    assert_eq!(fixture.heartbeat(owning("a", 1, &[0, 1])).0, 2);
+    assert_eq!(fixture.heartbeat(heartbeat("b", 2)), (2, Some(vec![2, 3])));
+}
+
+#[test]
 fn retried_heartbeats_and_joins_get_the_same_response() {
     let mut fixture = Fixture::new(&[("t", 4)]);
     fixture.heartbeat(joining("a", &["t"]));

@@ -74,6 +74,7 @@ public class PubSub {
     var channel = Grpc.newChannelBuilder(args[0], InsecureChannelCredentials.create())
         .keepAliveTime(10, SECONDS)
         .keepAliveTimeout(3, SECONDS)
+        .defaultLoadBalancingPolicy("round_robin") // A retry goes to the next broker.
         .maxInboundMessageSize(128 << 20) // One record can exceed the default of 4 MiB.
         .build();
     var broker = PubSubGrpc.newBlockingV2Stub(channel);

@@ -1,0 +1,106 @@
+//! Compares the replicas of a partition by the speed of their disks. A replica has failed only if it makes no progress for
+//! much longer than its peers take, and it is left out only while the ISR has enough members that are far faster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use vltava_model::{DirectoryId, DiskPace, NodeId};
+
+use crate::Time;
+use crate::context::Context;
+use crate::event::Durability;
+use crate::leader::Leader;
+
+/// An equally slow disk may take several times as long for a record: it can wait for a commit in progress, a segment's
+/// fsync and space in the journal.
+pub const FAR_SLOWER: u32 = 8;
+
+/// It is smaller than [`FAR_SLOWER`], so that a replica near that limit does not leave and return again and again.
+const STILL_SLOWER: u32 = 4;
+
+/// What a broker knows about the disks of the cluster, its own included.
+#[derive(Clone, Default, Debug)]
+pub struct Paces {
+    /// Empty while no disk has delays.
+    pub disks: BTreeMap<DirectoryId, DiskPace>,
+    pub progress: BTreeMap<DirectoryId, DiskProgress>,
+}
+
+/// When any replica in a log directory last got further. Its replicas share queues, so that counts for all of them.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct DiskProgress {
+    pub appended_at: Option<Time>,
+    pub synced_at: Option<Time>,
+}
+
+impl Paces {
+    pub(crate) fn progressed_at(&self, directory: DirectoryId, durability: Durability) -> Option<Time> {
+        let progress = self.progress.get(&directory)?;
+        match durability {
+            Durability::Synced => progress.synced_at,
+            Durability::Relaxed => progress.appended_at,
+        }
+    }
+}
+
+impl Leader {
+    /// `None` before a follower has subscribed, and for a broker or controller that passes on no paces.
+    fn known_pace(&self, ctx: &Context, node: NodeId) -> Option<DiskPace> {
+        let identity = self.remotes.get(&node).map_or(Some(ctx.local), |remote| remote.identity());
+        ctx.paces.disks.get(&identity?.directory).copied()
+    }
+
+    fn pace(&self, ctx: &Context, node: NodeId) -> DiskPace {
+        self.known_pace(ctx, node).unwrap_or_default()
+    }
+
+    /// For how long a replica may make no progress. Its peers are those without which its removal would gain nothing: the
+    /// fastest others that make up the minimum ISR.
+    pub(crate) fn stall_limit(&self, ctx: &Context, node: NodeId) -> Duration {
+        if ctx.paces.disks.is_empty() {
+            return ctx.settings.stall_time_max;
+        }
+        let others = self.isr.committed().iter().filter(|member| **member != node);
+        let mut waits: Vec<_> = others.map(|member| self.pace(ctx, *member).longest).collect();
+        waits.sort_unstable();
+        let of_peers = waits.into_iter().take(ctx.min_insync().replicas).next_back().unwrap_or_default();
+        ctx.settings.stall_time_max.max(FAR_SLOWER * of_peers.max(self.pace(ctx, node).shortest))
+    }
+
+    /// Whether a member's disk is lastingly far slower than those of enough other members.
+    pub(crate) fn is_far_slower(&self, ctx: &Context, node: NodeId) -> bool {
+        let shortest = self.pace(ctx, node).shortest;
+        shortest >= DiskPace::SLOW
+            && self.can_spare_with_rack(ctx, node, &|member| {
+                self.known_pace(ctx, member).is_some_and(|other| FAR_SLOWER * other.longest <= shortest)
+            })
+    }
+
+    /// Whether a follower would probably have to leave again if it joined now, and the ISR does not need it.
+    pub(crate) fn is_held_back(&self, ctx: &Context, node: NodeId) -> bool {
+        let pace = self.pace(ctx, node);
+        // The report of its delay may still be on its way.
+        let has_just_resumed = self.remotes.get(&node).is_some_and(|remote| remote.has_just_resumed(ctx.now));
+        // Short delays never make a member leave, so they must not keep it out either.
+        let may_stall = 2 * pace.longest >= ctx.settings.stall_time_max;
+        let is_faster = |member| {
+            // A new leader waits for a member's subscription, which tells it the member's disk.
+            let is_awaited = self.remotes.get(&member).is_some_and(|remote| remote.identity().is_none());
+            has_just_resumed
+                || self.known_pace(ctx, member).or(is_awaited.then(DiskPace::default)).is_some_and(|other| {
+                    (may_stall && STILL_SLOWER * other.longest <= pace.longest)
+                        || (pace.shortest >= DiskPace::SLOW && STILL_SLOWER * other.shortest <= pace.shortest)
+                })
+        };
+        (has_just_resumed || pace.has_delays()) && self.can_spare_with_rack(ctx, node, &is_faster)
+    }
+
+    fn can_spare_with_rack(&self, ctx: &Context, node: NodeId, is_better: &dyn Fn(NodeId) -> bool) -> bool {
+        let racks = &ctx.settings.racks;
+        let counts = |member| !self.is_leaving(ctx, member) && is_better(member);
+        !ctx.settings.is_reassigning
+            && self.members_without(ctx, node, &counts).is_some_and(|staying| {
+                racks.of(node).is_none_or(|rack| staying.iter().any(|member| racks.of(*member) == Some(rack)))
+            })
+    }
+}
