@@ -46,7 +46,7 @@ pub async fn run(burst: Burst, acknowledged: Arc<AtomicU64>) {
         tokio::spawn(produce(topic.clone(), index, burst, acknowledged.clone()));
     }
     let admin = Admin::new(client);
-    for number in 0.. {
+    for number in 0..=u32::MAX {
         sleep(CHANGE_INTERVAL).await;
         let name = format!("new-{number}");
         // On slow disks a change may outlast its request.
@@ -57,7 +57,7 @@ pub async fn run(burst: Burst, acknowledged: Arc<AtomicU64>) {
 async fn produce(topic: Topic, index: usize, burst: Burst, acknowledged: Arc<AtomicU64>) {
     let mut producer =
         Producer::new(Cluster::new(&format!("producer {index}"), &programs::servers(programs::KAFKA_PORT)));
-    let record = KeyValue { key: None, value: Some(vec![b'x'; burst.batch_bytes].into()) };
+    let record = KeyValue { key: None, value: Some(vec![b'x'; burst.batch_bytes]) };
     loop {
         let began = Instant::now();
         let count = |_, outcome| {
