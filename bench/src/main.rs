@@ -95,7 +95,7 @@ impl Replica {
         self.machine.step(
             event,
             Time::new(Duration::ZERO),
-            &vltava_partition::Paces::default(),
+            &vltava_partition::DiskLatencies::default(),
             &mut self.effects,
         );
     }

@@ -108,7 +108,6 @@ impl Broker {
         let (wants_shutdown, shutdown_requests) = watch::channel(false);
         let (allowed, may_shut_down) = watch::channel(false);
         let control = SessionControl { wants_shutdown: shutdown_requests, may_shut_down: allowed };
-        spawn(Box::pin(isolation::run(state.clone())));
         spawn(Box::pin(suspects::run(state.clone())));
         spawn(Box::pin(duplicates::run(state.clone())));
         spawn(Box::pin(damage::run(state.clone())));
@@ -130,6 +129,7 @@ impl Broker {
         spawn(Box::pin(crate::sampler::run(services.clone())));
         let control_runtime = state.options.control_runtime.clone().unwrap_or_else(Handle::current);
         tasks.spawn_on(session::run(state.clone(), feed, control), &control_runtime);
+        tasks.spawn_on(isolation::run(state.clone()), &control_runtime);
         tasks.spawn_on(state.pauses.clone().track(), &control_runtime);
         let permanent_tasks = tasks.len();
         let (stopping, stop) = watch::channel(false);

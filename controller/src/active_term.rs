@@ -15,8 +15,8 @@ use vltava_threads::Pauses;
 
 use crate::clocks::BrokerClocks;
 use crate::healing_exchange::HealingExchange;
+use crate::latency_exchange::LatencyExchange;
 use crate::liveness::{Liveness, SessionId, SessionTimeouts};
-use crate::pace_exchange::PaceExchange;
 
 /// The listener that every broker has.
 pub(crate) const GRPC: &str = "GRPC";
@@ -25,7 +25,7 @@ pub(crate) const GRPC: &str = "GRPC";
 pub(crate) struct ActiveTerm {
     pub term: u64,
     pub healing: HealingExchange,
-    pub paces: PaceExchange,
+    pub latencies: LatencyExchange,
     liveness: Mutex<Liveness>,
     pauses: Pauses,
     /// The running time of the process when the term began.
@@ -57,7 +57,7 @@ impl ActiveTerm {
         Self {
             term,
             healing: HealingExchange::default(),
-            paces: PaceExchange::default(),
+            latencies: LatencyExchange::default(),
             liveness,
             origin: pauses.running_time(),
             pauses,

@@ -30,13 +30,13 @@ use crate::options::{
 };
 use crate::queue::{Job, Queue};
 use crate::raft::addresses::Addresses;
-use crate::raft::handover::Handover;
 use crate::raft::leadership::{self, LeaderContact, LeaderState, Leadership};
 use crate::raft::local_node::LocalNode;
 use crate::raft::log_repair::SnapshotSources;
 use crate::raft::membership::Members;
 use crate::raft::network::Network;
 use crate::raft::peers::Peers;
+use crate::raft::slow_leader::SlowLeader;
 use crate::raft::{Raft, discovery, elections, formation, heartbeats, leader_level, observer};
 use crate::services::access::AccessService;
 use crate::services::admin::AdminService;
@@ -274,8 +274,8 @@ impl Components {
         let peers = &self.peers;
         let settings = &self.settings;
         let election_timeout = settings.election_timeout;
-        let handover = Handover::new(raft, local.pauses.clone(), election_timeout);
-        let heartbeats = heartbeats::run(raft.clone(), settings.heartbeat_interval, handover.silence());
+        let slow_leader = SlowLeader::new(raft, local.pauses.clone(), election_timeout);
+        let heartbeats = heartbeats::run(raft.clone(), settings.heartbeat_interval, slow_leader.silence());
         let mark_used = metadata_directory::before_first_write(self.identity.clone(), self.fatal.clone());
         let writer = Writer {
             raft: raft.clone(),
@@ -291,7 +291,7 @@ impl Components {
             closed_session_grace: settings.closed_session_grace,
             local: local.clone(),
             peers: peers.clone(),
-            handover,
+            slow_leader,
         };
         let fatal = || self.fatal.clone();
         let maintenance = maintenance::run(self.queue.clone(), self.members.clone(), self.timing.clone());

@@ -290,7 +290,7 @@ impl Sessions {
         let image = self.published.image();
         let reported = heartbeat.unreachable_brokers.iter().copied().map(NodeId::new);
         let unreachable = reported.filter(|other| image.broker(*other).is_some()).collect();
-        session.active_term.paces.record(node, &heartbeat.disks);
+        session.active_term.latencies.record(node, &heartbeat.disks);
         let mut liveness = session.active_term.liveness();
         liveness.reachability.report(node, unreachable);
         if heartbeat.has_all_directories {
@@ -308,7 +308,7 @@ impl Sessions {
         session: &Session,
         mut newest: watch::Receiver<Option<ReceivedHeartbeat>>,
     ) -> Result<(), SessionEnd> {
-        let mut slowdowns = session.active_term.paces.slowdowns();
+        let mut slowdowns = session.active_term.latencies.slowdowns();
         loop {
             tokio::select! {
                 changed = newest.changed() => changed.map_err(|_| SessionEnd::Disconnected)?,
@@ -351,8 +351,8 @@ impl Sessions {
             state: known.map_or(BrokerState::Fenced, |broker| broker.state).to_proto().into(),
             high_watermark: image.offset().get(),
             clocks: session.active_term.wall_clocks_of(&image),
-            paces: active_term
-                .paces
+            latencies: active_term
+                .latencies
                 .to_proto(|broker| active_term.liveness().connected_process(broker, now).is_some()),
             has_duplicate,
             heartbeat_interval_ms: millis(timing.heartbeat_interval),

@@ -40,6 +40,7 @@ const LAYERS: &[&[&str]] = &[
         "connections",
         "damage_tracker",
         "directories",
+        "fair_queue",
         "halted_replicas",
         "links",
         "lost_replicas",

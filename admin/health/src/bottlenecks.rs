@@ -1,6 +1,7 @@
 //! What makes requests wait although nothing has failed: a slow disk, an exhausted memory pool, more load than a broker can
 //! take, or a controller that cannot commit.
 
+use vltava_model::DiskLatency;
 use vltava_proto::v1::{BrokerCondition, DescribeQuorumResponse, SlowDirectory};
 
 use crate::{ClusterSnapshot, Problem};
@@ -15,7 +16,7 @@ const SLOW_COMMIT: &str = "slow-commit";
 const PROBLEM_MS: u64 = 2_000;
 
 /// A disk whose commits all take this long gets a warning.
-const WARNING_MS: u64 = 200;
+const WARNING_MS: u64 = DiskLatency::SLOW.as_millis() as u64;
 
 pub(crate) fn is_bottleneck(problem: &Problem) -> bool {
     [SLOW_DISK, EXHAUSTED_POOL, OVERLOAD, SLOW_WRITES, SLOW_COMMIT].contains(&problem.kind)

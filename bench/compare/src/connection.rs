@@ -54,7 +54,7 @@ impl Connection {
     }
 
     /// The next response, without its length prefix.
-    fn frame(&mut self) -> Fallible<Bytes> {
+    pub fn frame(&mut self) -> Fallible<Bytes> {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length)?;
         let mut buffer = std::mem::take(&mut self.buffer);

@@ -47,6 +47,9 @@ const CERTIFICATES: &str = "certificates";
 /// The setting for Vltava nodes that are not brokers.
 pub const CONTROLLERS_ONLY: &str = "process.roles = [\"controller\"]";
 
+/// The setting for nodes whose fsyncs take 2 ms or more. Both systems read it as a comment.
+pub const CLOUD_DISK: &str = "# cloud disk";
+
 /// The systems that are compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum System {
@@ -215,9 +218,18 @@ impl<'a> Cluster<'a> {
                 command
             }
         };
+        if self.settings.contains(CLOUD_DISK) {
+            command.env("LD_PRELOAD", cloud_disk_library()?).env("VLTAVA_CLOUD_DISK", "1");
+            command.env("VLTAVA_FSYNC_DELAY", self.file(id, "delay"));
+        }
         let process = Process::start(command.arg(config), &self.file(id, "log"))?;
         self.nodes[id - 1].process = Some(process);
         Ok(())
+    }
+
+    /// Makes each fsync of a node with a [`CLOUD_DISK`] take longer.
+    pub fn delay_fsyncs(&self, id: usize, delay: Duration) -> Fallible<()> {
+        Ok(fs::write(self.file(id, "delay"), delay.as_millis().to_string())?)
     }
 
     /// `kill -9`.
@@ -402,6 +414,24 @@ impl<'a> Cluster<'a> {
     pub fn memory_kb(&self, field: &str) -> Fallible<Vec<f64>> {
         self.nodes.iter().filter_map(|node| node.process.as_ref()).map(|it| it.memory_kb(field)).collect()
     }
+}
+
+/// Builds the library that slows down a process's fsyncs, unless it is up to date.
+fn cloud_disk_library() -> Fallible<PathBuf> {
+    let here = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let target = here.join("target/cloud-disk");
+    let mut build = Command::new(env!("CARGO"));
+    build.current_dir(here.join("../..")).args([
+        "build",
+        "--quiet",
+        "--release",
+        "--package",
+        "vltava-chaos-clock",
+    ]);
+    if !build.arg("--target-dir").arg(&target).status()?.success() {
+        return Err("the library for the cloud disk does not build: see above".into());
+    }
+    Ok(target.join("release/libvltava_chaos_clock.so"))
 }
 
 /// Creates an authority and one certificate for all nodes, in a format that both systems read.

@@ -43,6 +43,11 @@ pub struct Topic {
     pub leaders: Vec<String>,
 }
 
+pub struct Roles {
+    pub leader_epoch: i32,
+    pub isr: BTreeSet<i32>,
+}
+
 impl Topic {
     /// Creates a topic, replicated as far as the cluster allows, and waits until all partitions serve. The
     /// name gets a unique suffix, since a failed load may have left its topic behind.
@@ -132,6 +137,20 @@ impl Topic {
                 .filter(|it| it.isr_nodes.len() == it.replica_nodes.len() && condition(&it.replica_nodes));
             Ok(done.count() == self.leaders.len())
         })
+    }
+
+    /// The current leader epoch and ISR of each partition.
+    pub fn roles(&self, connection: &mut Connection) -> Fallible<BTreeMap<i32, Roles>> {
+        let partitions =
+            describe(connection, &self.name)?.topics.into_iter().flat_map(|topic| topic.partitions);
+        Ok(partitions
+            .map(|it| {
+                (
+                    it.partition_index,
+                    Roles { leader_epoch: it.leader_epoch, isr: it.isr_nodes.into_iter().collect() },
+                )
+            })
+            .collect())
     }
 
     /// Looks up the current leaders.

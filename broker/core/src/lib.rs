@@ -25,6 +25,7 @@
 //! | [`configs`], [`options`], [`metrics`] | effective configs, start options, metrics |
 //! | [`connections`], [`request_memory`] | the limits on client connections and on the memory for their requests |
 //! | [`produce_window`], [`slow_writes`] | backpressure on producers, and whether their records wait for long |
+//! | `fair_queue` | the order of the requests that wait for either |
 //! | [`client_metrics`] | the metrics that Kafka's clients push |
 //! | [`channel`], [`wake_set`] | gRPC channels to other brokers, wake-ups of waiting tasks |
 //! | [`recent_map`] | a map that forgets its oldest entries |
@@ -45,6 +46,7 @@ pub mod directories;
 pub mod directory_mover;
 pub mod directory_upkeep;
 pub mod disk_reports;
+mod fair_queue;
 pub mod halted_replicas;
 pub mod links;
 pub mod lost_replicas;

@@ -6,13 +6,13 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use vltava_model::locking::MutexExt;
-use vltava_model::{DirectoryId, DiskPace, NodeId};
-use vltava_proto::v1::{self, BrokerPace};
+use vltava_model::{DirectoryId, DiskLatency, NodeId};
+use vltava_proto::v1::{self, BrokerDisks};
 
 /// How long a report lasts while controllers respond without it, as those of an earlier release do.
 const REPORT_LIFETIME: Duration = Duration::from_secs(30);
 
-pub type PacesByDirectory = BTreeMap<DirectoryId, DiskPace>;
+pub type LatenciesByDirectory = BTreeMap<DirectoryId, DiskLatency>;
 
 /// When a follower last reported more records for any replica in one of its log directories.
 #[derive(Clone, Copy, Default, Debug)]
@@ -21,41 +21,43 @@ pub struct ReportedProgress {
     pub synced_at: Option<Instant>,
 }
 
-struct Report {
-    disks: PacesByDirectory,
+struct LatencyReport {
+    disks: LatenciesByDirectory,
     received_at: Instant,
 }
 
 #[derive(Default)]
 pub struct PeerDisks {
-    paces: Mutex<BTreeMap<NodeId, Report>>,
+    latencies: Mutex<BTreeMap<NodeId, LatencyReport>>,
     progress: Mutex<BTreeMap<DirectoryId, Arc<Mutex<ReportedProgress>>>>,
 }
 
 impl PeerDisks {
     /// Takes the controller's list. A new controller lacks the brokers that it has not heard from yet, so their last reports
     /// stay for a while if `is_peer` accepts them.
-    pub fn update(&self, reports: &[BrokerPace], now: Instant, is_peer: impl Fn(NodeId) -> bool) {
-        let disk = |it: &v1::DiskPace| {
-            let pace = DiskPace { shortest: duration(it.shortest_ms), longest: duration(it.longest_ms) };
-            Some((DirectoryId::from_slice(&it.directory_id)?, pace))
+    pub fn update(&self, reports: &[BrokerDisks], now: Instant, is_peer: impl Fn(NodeId) -> bool) {
+        let disk = |it: &v1::DiskLatency| {
+            let latency =
+                DiskLatency { shortest: duration(it.shortest_ms), longest: duration(it.longest_ms) };
+            Some((DirectoryId::from_slice(&it.directory_id)?, latency))
         };
-        let mut paces = self.paces.locked();
+        let mut latencies = self.latencies.locked();
         for report in reports {
             let disks = report.disks.iter().filter_map(disk).collect();
-            paces.insert(NodeId::new(report.broker_id), Report { disks, received_at: now });
+            latencies.insert(NodeId::new(report.broker_id), LatencyReport { disks, received_at: now });
         }
-        paces.retain(|node, report| is_peer(*node) && now < report.received_at + REPORT_LIFETIME);
+        latencies.retain(|node, report| is_peer(*node) && now < report.received_at + REPORT_LIFETIME);
     }
 
-    pub fn paces(&self) -> PacesByDirectory {
-        self.paces.locked().values().flat_map(|report| report.disks.clone()).collect()
+    pub fn latencies(&self) -> LatenciesByDirectory {
+        self.latencies.locked().values().flat_map(|report| report.disks.clone()).collect()
     }
 
     /// The longest wait that at least half of the other brokers have, and both of two.
     pub fn usual_wait(&self) -> Duration {
-        let longest = |report: &Report| report.disks.values().map(|it| it.longest).max().unwrap_or_default();
-        let mut waits: Vec<_> = self.paces.locked().values().map(longest).collect();
+        let longest =
+            |report: &LatencyReport| report.disks.values().map(|it| it.longest).max().unwrap_or_default();
+        let mut waits: Vec<_> = self.latencies.locked().values().map(longest).collect();
         waits.sort_unstable();
         waits.get(waits.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
@@ -81,9 +83,9 @@ fn duration(ms: u64) -> Duration {
 mod tests {
     use super::*;
 
-    fn report(broker_id: u32, longest_ms: u64) -> BrokerPace {
+    fn report(broker_id: u32, longest_ms: u64) -> BrokerDisks {
         let directory_id = DirectoryId::new(broker_id.into()).to_wire();
-        BrokerPace { broker_id, disks: vec![v1::DiskPace { directory_id, shortest_ms: 0, longest_ms }] }
+        BrokerDisks { broker_id, disks: vec![v1::DiskLatency { directory_id, shortest_ms: 0, longest_ms }] }
     }
 
     #[test]
@@ -92,11 +94,11 @@ mod tests {
         disks.update(&[report(2, 3_000), report(3, 4_000)], now, |_| true);
         assert_eq!(disks.usual_wait(), Duration::from_secs(3));
         disks.update(&[report(2, 5)], now, |_| true);
-        assert_eq!(disks.paces()[&DirectoryId::new(3)].longest, Duration::from_secs(4));
+        assert_eq!(disks.latencies()[&DirectoryId::new(3)].longest, Duration::from_secs(4));
         assert_eq!(disks.usual_wait(), Duration::from_millis(5));
         disks.update(&[], now, |node| node == NodeId::new(2));
-        assert_eq!(disks.paces().len(), 1);
+        assert_eq!(disks.latencies().len(), 1);
         disks.update(&[], now + REPORT_LIFETIME, |_| true);
-        assert!(disks.paces().is_empty(), "no controller has confirmed it");
+        assert!(disks.latencies().is_empty(), "no controller has confirmed it");
     }
 }

@@ -1,17 +1,16 @@
 //! Backpressure on producers: limits the bytes that are admitted and not yet acknowledged to what the broker acknowledges in
 //! a quarter of a second. The queues behind it then stay that short, whichever disk or link is the bottleneck.
 //!
-//! A connection whose request waits here is not read. Waiting requests are admitted by fair queueing, so each
-//! connection gets the same share of bytes, and one that sends little goes first.
+//! A connection whose request waits here is not read. Waiting requests are admitted by fair queueing.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::Instant;
 use vltava_model::locking::MutexExt;
+
+use crate::fair_queue::FairQueue;
 
 /// How long admitted bytes should wait.
 const PERIOD: Duration = Duration::from_millis(250);
@@ -36,6 +35,7 @@ pub struct ProduceWindow(Arc<Shared>);
 struct Shared {
     express_bytes: AtomicUsize,
     window: Mutex<Window>,
+    waiting: FairQueue,
 }
 
 #[derive(Default)]
@@ -44,44 +44,26 @@ struct Window {
     /// The number of the current period.
     current: u64,
     /// Indexed by their numbers, modulo their count.
-    periods: [Period; PERIODS],
-    waiting: BTreeMap<Ticket, Waiter>,
-    /// The last tag of each connection that has a waiter.
-    last_tags: BTreeMap<u64, u64>,
-    /// The bytes that each waiting connection would have had if all were served at once.
-    virtual_time: u64,
-    tickets: u64,
+    periods: [PeriodBytes; PERIODS],
 }
 
 #[derive(Clone, Copy, Default)]
-struct Period {
+struct PeriodBytes {
     /// Of the bytes that were admitted in this period.
     unacknowledged: usize,
     acknowledged: usize,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Ticket {
-    /// How many bytes every busy connection would have had when this request is through.
-    tag: u64,
-    number: u64,
-}
-
-struct Waiter {
-    since: Instant,
-    wake: Arc<Notify>,
 }
 
 impl Window {
     fn advance(&mut self, now: Instant) {
         let number = ((now - *self.origin.get_or_insert(now)).as_millis() / PERIOD.as_millis()) as u64;
         for begun in (self.current + 1..=number).take(PERIODS) {
-            *self.period(begun) = Period::default();
+            *self.period(begun) = PeriodBytes::default();
         }
         self.current = self.current.max(number);
     }
 
-    fn period(&mut self, number: u64) -> &mut Period {
+    fn period(&mut self, number: u64) -> &mut PeriodBytes {
         &mut self.periods[number as usize % PERIODS]
     }
 
@@ -93,48 +75,13 @@ impl Window {
         WINDOW_BYTES_MIN.max(self.periods.iter().map(|period| period.acknowledged).sum::<usize>() / PERIODS)
     }
 
-    fn has_room(&self) -> bool {
-        self.unacknowledged() < self.size()
-    }
-
-    /// Returns the current period.
-    fn add(&mut self, bytes: usize) -> u64 {
-        self.period(self.current).unacknowledged += bytes;
-        self.current
-    }
-
-    fn enqueue(&mut self, connection: u64, bytes: usize, waiter: Waiter) -> Ticket {
-        let tag = self.last_tags.entry(connection).or_default();
-        *tag = self.virtual_time.max(*tag) + bytes as u64;
-        self.tickets += 1;
-        let ticket = Ticket { tag: *tag, number: self.tickets };
-        self.waiting.insert(ticket, waiter);
-        ticket
-    }
-
-    fn wake_first(&self) {
-        if let Some(first) = self.waiting.values().next().filter(|_| self.has_room()) {
-            first.wake.notify_one();
-        }
-    }
-}
-
-/// A place in the queue, given up on drop.
-struct Place<'a> {
-    window: &'a Mutex<Window>,
-    connection: u64,
-    ticket: Ticket,
-}
-
-impl Drop for Place<'_> {
-    fn drop(&mut self) {
-        let mut window = self.window.locked();
-        window.waiting.remove(&self.ticket);
-        // An earlier ticket of the connection may remain, but then costs its successors nothing.
-        if window.last_tags.get(&self.connection) == Some(&self.ticket.tag) {
-            window.last_tags.remove(&self.connection);
-        }
-        window.wake_first();
+    /// Returns the current period, or `None` if the window is full.
+    fn try_add(&mut self, bytes: usize, now: Instant) -> Option<u64> {
+        self.advance(now);
+        (self.unacknowledged() < self.size()).then(|| {
+            self.period(self.current).unacknowledged += bytes;
+            self.current
+        })
     }
 }
 
@@ -159,7 +106,8 @@ impl Drop for Admitted {
             window.period(period).unacknowledged -= self.bytes;
         }
         window.period(current).acknowledged += self.bytes;
-        window.wake_first();
+        drop(window);
+        self.shared.waiting.wake_first();
     }
 }
 
@@ -171,46 +119,21 @@ pub struct WindowUsage {
 
 impl ProduceWindow {
     /// Waits until a client's records may be appended.
-    pub async fn admit(&self, connection: u64, bytes: usize) -> Admitted {
+    pub async fn admit(&self, connection: Option<u64>, bytes: usize) -> Admitted {
         let bytes = bytes + REQUEST_BYTES;
         let fits = |held: usize| Some(held + bytes).filter(|sum| *sum <= EXPRESS_BYTES);
         let is_express = bytes <= SMALL_BYTES
             && self.0.express_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, fits).is_ok();
-        let period = if is_express { None } else { Some(self.wait_for_room(connection, bytes).await) };
+        let try_add = || self.0.window.locked().try_add(bytes, Instant::now());
+        let period =
+            if is_express { None } else { Some(self.0.waiting.wait(connection, bytes, try_add).await) };
         Admitted { shared: self.0.clone(), bytes, period }
     }
 
-    async fn wait_for_room(&self, connection: u64, bytes: usize) -> u64 {
-        let since = Instant::now();
-        let (place, wake) = {
-            let mut window = self.0.window.locked();
-            window.advance(since);
-            if window.waiting.is_empty() && window.has_room() {
-                return window.add(bytes);
-            }
-            let wake = Arc::new(Notify::new());
-            let ticket = window.enqueue(connection, bytes, Waiter { since, wake: wake.clone() });
-            (Place { window: &self.0.window, connection, ticket }, wake)
-        };
-        loop {
-            {
-                let mut window = self.0.window.locked();
-                window.advance(Instant::now());
-                if window.waiting.keys().next() == Some(&place.ticket) && window.has_room() {
-                    window.virtual_time += bytes.div_ceil(window.last_tags.len().max(1)) as u64;
-                    return window.add(bytes);
-                }
-            }
-            // The end of a period can make room too.
-            let _ = timeout(PERIOD, wake.notified()).await;
-        }
-    }
-
     pub fn usage(&self) -> WindowUsage {
+        let longest_wait = self.0.waiting.longest_wait();
         let mut window = self.0.window.locked();
         window.advance(Instant::now());
-        let longest_wait =
-            window.waiting.values().map(|waiter| waiter.since.elapsed()).max().unwrap_or_default();
         WindowUsage { size_bytes: window.size(), used_bytes: window.unacknowledged(), longest_wait }
     }
 }
@@ -247,7 +170,7 @@ mod tests {
 
         async fn write(&self, connection: u64, bytes: usize) -> oneshot::Receiver<()> {
             let (done, acknowledged) = oneshot::channel();
-            assert!(self.queue.send((self.window.admit(connection, bytes).await, done)).is_ok());
+            assert!(self.queue.send((self.window.admit(Some(connection), bytes).await, done)).is_ok());
             acknowledged
         }
 
@@ -294,14 +217,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stalled_bytes_hold_up_large_requests_for_a_second_and_small_ones_not_at_all() {
         let window = ProduceWindow::default();
-        let stalled = window.admit(1, 100 * MB).await;
-        assert!(window.admit(2, 100).now_or_never().is_some());
-        assert!(window.admit(2, MB).now_or_never().is_none());
+        let stalled = window.admit(Some(1), 100 * MB).await;
+        assert!(window.admit(Some(2), 100).now_or_never().is_some());
+        assert!(window.admit(Some(2), MB).now_or_never().is_none());
         let began = Instant::now();
-        drop(window.admit(2, MB).await);
+        drop(window.admit(Some(2), MB).await);
         assert!(began.elapsed() <= PERIOD * (PERIODS as u32 + 1));
         drop(stalled);
         assert_eq!(window.usage().used_bytes, 0);
-        assert!(window.0.window.locked().last_tags.is_empty());
     }
 }

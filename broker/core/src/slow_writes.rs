@@ -12,16 +12,16 @@ const SLOW_WAIT: Duration = Duration::from_secs(2);
 const QUIET_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub struct SlowWrites(Mutex<Option<Series>>);
+pub struct SlowWrites(Mutex<Option<SlowPeriod>>);
 
 #[derive(Clone, Copy)]
-struct Series {
+struct SlowPeriod {
     first_at: Instant,
     last_at: Instant,
     last_wait: Duration,
 }
 
-impl Series {
+impl SlowPeriod {
     fn lasts(&self, now: Instant) -> bool {
         now - self.last_at <= self.last_wait.min(3 * SLOW_WAIT) + QUIET_TIME
     }
@@ -31,16 +31,16 @@ impl SlowWrites {
     pub fn record(&self, wait: Duration, now: impl FnOnce() -> Instant) {
         if wait >= SLOW_WAIT {
             let now = now();
-            let mut series = self.0.locked();
-            let first_at = series.filter(|it| it.lasts(now)).map_or(now, |it| it.first_at);
-            *series = Some(Series { first_at, last_at: now, last_wait: wait });
+            let mut period = self.0.locked();
+            let first_at = period.filter(|it| it.lasts(now)).map_or(now, |it| it.first_at);
+            *period = Some(SlowPeriod { first_at, last_at: now, last_wait: wait });
         }
     }
 
     /// The latest wait, or zero. The writes that one failover has delayed end together, and do not count.
     pub fn wait(&self, now: Instant) -> Duration {
-        let series = self.0.locked().filter(|it| it.lasts(now) && it.last_at - it.first_at >= SLOW_WAIT);
-        series.map_or(Duration::ZERO, |it| it.last_wait)
+        let period = self.0.locked().filter(|it| it.lasts(now) && it.last_at - it.first_at >= SLOW_WAIT);
+        period.map_or(Duration::ZERO, |it| it.last_wait)
     }
 }
 

@@ -1,7 +1,6 @@
 //! Responses whose messages hold memory of the budget until they are sent.
 
 use std::task::{Poll, ready};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{BoxStream, Stream, StreamExt, poll_fn};
@@ -13,9 +12,6 @@ use vltava_transport::{ResponseGuards, StallHandler, StallVerdict};
 
 /// Smaller messages go through tonic's encoder, which joins them into few frames.
 const LARGE_MESSAGE_BYTES: usize = 16 << 10;
-
-/// How long an unread stream that cannot be set aside delays the others of its connection.
-const STALL_MAX: Duration = Duration::from_secs(3);
 
 /// The memory for one call of `caller`.
 pub fn memory(budget: &ResponseMemory, caller: &Caller) -> StreamMemory {
@@ -68,7 +64,7 @@ fn response<T>(message: T, memory: StreamMemory, guards: ResponseGuards) -> Resp
     let mut response = Response::new(message);
     response.extensions_mut().insert(guards);
     response.extensions_mut().insert(StallHandler::new(move |stall| {
-        if memory.set_aside() || stall < STALL_MAX {
+        if memory.set_aside(stall, std::time::Instant::now()) {
             return StallVerdict::Wait;
         }
         tracing::warn!(

@@ -17,6 +17,7 @@ use tonic::body::Body;
 use tonic::codegen::http;
 use tower_service::Service;
 use vltava_broker_core::request_memory::RequestCharge;
+use vltava_broker_core::requests::Caller;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::ErrorCode;
 use vltava_proto::status::status;
@@ -43,12 +44,15 @@ pub trait GzipBudget: Send + 'static {
 }
 
 /// For calls that carry no records, whose handlers reserve nothing.
-struct SharedBudget(Arc<BrokerState>);
+struct SharedBudget {
+    state: Arc<BrokerState>,
+    connection: Option<u64>,
+}
 
 #[tonic::async_trait]
 impl GzipBudget for SharedBudget {
     async fn reserve(&mut self, bytes: usize) -> Option<RequestCharge> {
-        Some(self.0.memory.grpc_records.acquire(bytes).await)
+        Some(self.state.memory.grpc_records.acquire(self.connection, bytes).await)
     }
 }
 
@@ -91,8 +95,9 @@ impl<S: Service<http::Request<Body>, Response = http::Response<Body>>> Service<h
             request.extensions_mut().insert(CompressedBody);
             return Either::Left(self.service.call(request));
         }
+        let connection = request.extensions().get().and_then(Caller::connection_number);
         let options = GzipOptions {
-            budget: Box::new(SharedBudget(self.state.clone())),
+            budget: Box::new(SharedBudget { state: self.state.clone(), connection }),
             message_bytes_max: vltava_proto::codec::LOG_REQUEST_BYTES,
             is_unary: false,
         };

@@ -272,11 +272,11 @@ fn millis(time: Duration) -> u64 {
 }
 
 fn slow_directories(state: &BrokerState) -> Vec<v1::SlowDirectory> {
-    let slow = state.journal_paces().into_iter().filter(|(_, pace)| pace.disk.has_delays());
-    slow.map(|(id, pace)| v1::SlowDirectory {
+    let slow = state.journal_latencies().into_iter().filter(|(_, latency)| latency.disk.has_delays());
+    slow.map(|(id, latency)| v1::SlowDirectory {
         path: state.directories.path(id).display().to_string(),
-        commit_ms: millis(pace.disk.shortest),
-        wait_ms: pace.waiting.map_or(0, millis),
+        commit_ms: millis(latency.disk.shortest),
+        wait_ms: latency.waiting.map_or(0, millis),
     })
     .collect()
 }

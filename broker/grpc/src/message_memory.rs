@@ -48,6 +48,7 @@ struct Reservation {
     permit: Option<RequestCharge>,
     is_quota_applied: bool,
     is_relayed: bool,
+    connection: Option<u64>,
 }
 
 impl MessageMemory {
@@ -56,9 +57,9 @@ impl MessageMemory {
     }
 
     /// Returns `None` for calls that carry no records.
-    fn for_call(path: &str) -> Option<Self> {
+    fn for_call(path: &str, connection: Option<u64>) -> Option<Self> {
         let is_relayed = [PUBLISH, PUBLISH_STREAM].contains(&path);
-        let reservation = Reservation { is_relayed, ..Reservation::default() };
+        let reservation = Reservation { is_relayed, connection, ..Reservation::default() };
         carries_records(path).then(|| Self(Arc::new(Mutex::new(reservation))))
     }
 
@@ -66,10 +67,16 @@ impl MessageMemory {
         if lock(&self.0).is_relayed { &state.memory.relay_records } else { &state.memory.grpc_records }
     }
 
+    fn connection(&self) -> Option<u64> {
+        lock(&self.0).connection
+    }
+
     /// The charge of the message that was just read, whose records have this size. A small message has none yet, and waits for
     /// it here.
     pub async fn take_or_acquire(&self, state: &BrokerState, bytes: usize) -> RequestCharge {
-        let Some(mut charge) = self.take() else { return self.pool(state).acquire(bytes).await };
+        let Some(mut charge) = self.take() else {
+            return self.pool(state).acquire(self.connection(), bytes).await;
+        };
         charge.mark_arrived();
         charge
     }
@@ -125,7 +132,7 @@ impl GzipBudget for DecompressionBudget {
         if let Some(caller) = &self.appender {
             self.memory.apply_quota(caller, bytes).await;
         }
-        let permit = self.memory.pool(&self.state).acquire(bytes).await;
+        let permit = self.memory.pool(&self.state).acquire(self.memory.connection(), bytes).await;
         lock(&self.memory.0).permit = Some(permit);
         None
     }
@@ -158,7 +165,8 @@ where
 
     fn call(&mut self, mut request: http::Request<tonic::body::Body>) -> Self::Future {
         let path = request.uri().path();
-        let memory = MessageMemory::for_call(path);
+        let memory =
+            MessageMemory::for_call(path, request.extensions().get().and_then(Caller::connection_number));
         let is_unary = [APPEND, PUBLISH].contains(&path);
         let appender: Option<Caller> = request.extensions().get().filter(|_| is_unary).cloned();
         let is_compressed = request.extensions().get::<CompressedBody>().is_some();
@@ -259,7 +267,7 @@ impl ReservingBody {
     fn begin(&mut self, memory: MessageMemory, prefix: &[u8], length: usize) {
         // A unary call with a second message must not wait for the memory of its first.
         drop(memory.take());
-        let mut charge = memory.pool(&self.state).begin(length, 1);
+        let mut charge = memory.pool(&self.state).begin(memory.connection(), length, 1);
         let appender = self.appender.clone();
         let growing = Box::pin(async move {
             if let Some(caller) = appender {
@@ -444,7 +452,7 @@ mod tests {
             stall(sent).await;
         }
         assert!(pool.max_bytes() - pool.used_bytes() < 6 << 20, "they hold the reserve too");
-        let whole = tokio::time::timeout(Duration::from_secs(3), pool.acquire(6 << 20)).await;
+        let whole = tokio::time::timeout(Duration::from_secs(3), pool.acquire(None, 6 << 20)).await;
         assert!(whole.is_ok() && stalled.len() == 102);
         assert!(stalled.join_next().await.is_some());
     }

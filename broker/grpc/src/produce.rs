@@ -110,8 +110,7 @@ pub async fn append_once(
     let sequence = batch_sequence(&request);
     let payload = request.payload.take();
     let _shared_permit = memory.take_or_acquire(state, length(payload.as_ref())).await;
-    let _admitted =
-        state.produce_window.admit(caller.connection_number().unwrap_or(0), length(payload.as_ref())).await;
+    let _admitted = state.produce_window.admit(caller.connection_number(), length(payload.as_ref())).await;
     let now = Instant::now();
     let append = match prepare_append(transactions, caller, &request, payload.as_ref()).await {
         Ok(append) => {
@@ -148,7 +147,7 @@ pub async fn stream(
     queue: mpsc::Sender<Result<InFlightRequest, Status>>,
 ) {
     let state = &transactions.state;
-    let connection = caller.connection_number().unwrap_or(0);
+    let connection = caller.connection_number();
     // An abandoned stream can deliver the same batches as its successor.
     let caller = Caller { connection: Caller::next_connection(), ..caller };
     let bytes = Arc::new(Semaphore::new(STREAM_KIB_MAX as usize));

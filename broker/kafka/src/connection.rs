@@ -181,6 +181,7 @@ async fn read_requests(
     is_closing: &AtomicBool,
 ) -> Result<(), RequestError> {
     let state = &server.services.state;
+    let connection = peer.caller.connection_number();
     let connection_memory = Arc::new(Semaphore::new(CONNECTION_KIB_MAX));
     let mut idle_timer = pin!(tokio::time::sleep(state.options.connections_idle_max));
     let mut prefix = Vec::<u8>::new();
@@ -216,12 +217,12 @@ async fn read_requests(
             .acquire_many_owned(permits)
             .await
             .expect("the semaphore is never closed");
-        let mut charge = (!is_small).then(|| request::memory_pool(&state.memory, key).begin(length, factor));
+        let mut charge =
+            (!is_small).then(|| request::memory_pool(&state.memory, key).begin(connection, length, factor));
         let frame = frames::read_rest_and_prefix(input, number, length, &mut prefix, charge.as_mut()).await?;
         let mut shared = SharedResources { memory: charge.into_iter().collect(), admitted: None };
         if key == ApiKey::Produce {
-            shared.admitted =
-                Some(state.produce_window.admit(peer.caller.connection_number().unwrap_or(0), length).await);
+            shared.admitted = Some(state.produce_window.admit(connection, length).await);
         }
         let (context, request) = request::decode(server, &mut peer.caller, &peer.mute, key, frame)?;
         let (reply, refused) =
@@ -243,7 +244,7 @@ async fn read_requests(
                     if waits_for_other_members(key) {
                         shared.memory.clear();
                     }
-                    shared.memory.extend(reserve_response_memory(state, &request).await?);
+                    shared.memory.extend(reserve_response_memory(state, connection, &request).await?);
                     (begin(context, request).await, None)
                 }
             };
@@ -322,6 +323,7 @@ fn waits_for_other_members(key: ApiKey) -> bool {
 /// the request's, because holders that wait for more of the same could deadlock.
 async fn reserve_response_memory(
     state: &BrokerState,
+    connection: Option<u64>,
     request: &Request,
 ) -> Result<Option<RequestCharge>, RequestError> {
     let Request::Produce(request) = request else { return Ok(None) };
@@ -332,7 +334,7 @@ async fn reserve_response_memory(
     }
     match bytes <= SMALL_REQUEST_KIB * 1024 {
         true => Ok(None),
-        false => Ok(Some(state.memory.kafka_results.acquire(bytes).await)),
+        false => Ok(Some(state.memory.kafka_results.acquire(connection, bytes).await)),
     }
 }
 

@@ -200,7 +200,7 @@ mod tests {
     #[tokio::test]
     async fn a_request_of_the_clients_default_size_gets_one_exact_buffer() {
         let length = (1 << 20) + 100;
-        let mut charge = RequestPool::new(64 << 20).begin(length, 1);
+        let mut charge = RequestPool::new(64 << 20).begin(None, length, 1);
         let body =
             read_body(&mut tokio::io::repeat(7), 0, length, PREFIX_BYTES, Some(&mut charge)).await.unwrap();
         assert_eq!(body.capacity(), length + PREFIX_BYTES);
@@ -212,7 +212,7 @@ mod tests {
         let pool = RequestPool::new(4 << 20);
         let mut truncated = tokio::task::JoinSet::new();
         while pool.longest_wait().is_zero() {
-            let mut charge = pool.begin(LENGTH, 1);
+            let mut charge = pool.begin(None, LENGTH, 1);
             truncated.spawn(async move {
                 let (silent, _client) = tokio::io::duplex(1);
                 let mut stream = tokio::io::repeat(7).take(100_000).chain(silent);
@@ -222,7 +222,8 @@ mod tests {
         }
         let began = Instant::now();
         let sent = Vec::from_iter((0..LENGTH).map(|at| (at % 251) as u8));
-        let body = read_body(&mut &sent[2..], 1, LENGTH, 0, Some(&mut pool.begin(LENGTH, 1))).await.unwrap();
+        let body =
+            read_body(&mut &sent[2..], 1, LENGTH, 0, Some(&mut pool.begin(None, LENGTH, 1))).await.unwrap();
         assert!(body == sent && began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
         assert!(matches!(truncated.join_next().await, Some(Ok(Err(FrameError::HoldsMemory(LENGTH))))));
     }

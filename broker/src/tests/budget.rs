@@ -22,8 +22,8 @@ fn large_request() -> ProduceRequest {
 
 /// Takes the reserve, and all but `bytes` of the rest.
 async fn leave_free(pool: &RequestPool, bytes: usize) -> [RequestCharge; 2] {
-    let reserve = pool.acquire(pool.max_bytes()).await;
-    [reserve, pool.acquire(pool.max_bytes() - pool.used_bytes() - bytes - 1).await]
+    let reserve = pool.acquire(None, pool.max_bytes()).await;
+    [reserve, pool.acquire(None, pool.max_bytes() - pool.used_bytes() - bytes - 1).await]
 }
 
 async fn write_backlog(broker: &Broker) {
@@ -35,13 +35,22 @@ async fn write_backlog(broker: &Broker) {
 
 /// A call with one compressed message, which tonic's client cannot make without its feature `gzip`.
 async fn call_with_gzip(broker: &Broker, method: &str, message: &[u8]) -> Result<Bytes, Status> {
+    call_with_encoding(broker, method, "gzip", message).await
+}
+
+async fn call_with_encoding(
+    broker: &Broker,
+    method: &str,
+    encoding: &str,
+    message: &[u8],
+) -> Result<Bytes, Status> {
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     std::io::Write::write_all(&mut encoder, message).unwrap();
     let compressed = encoder.finish().unwrap();
     let framed = [&[1_u8][..], &(compressed.len() as u32).to_be_bytes()[..], &compressed[..]].concat();
     let request = tonic::codegen::http::Request::post(format!("/vltava.v1.{method}"))
         .header("content-type", "application/grpc")
-        .header("grpc-encoding", "gzip")
+        .header("grpc-encoding", encoding)
         .body(tonic::body::Body::new(OneFrame(Some(framed.into()))))
         .unwrap();
     let mut channel = broker.channel.clone();
@@ -94,6 +103,9 @@ async fn a_compressed_request_waits_for_the_memory_of_its_real_size() {
         }
         let oversized = call_with_gzip(&broker, "Admin/DescribeTopics", &vec![0; 2 << 20]).await;
         assert_eq!(oversized.unwrap_err().code(), tonic::Code::OutOfRange, "the service's own limit applies");
+        let refusal = call_with_encoding(&broker, "Log/Metadata", "deflate", &metadata).await.unwrap_err();
+        assert_eq!(refusal.code(), tonic::Code::Unimplemented);
+        assert_eq!(refusal.metadata().get("grpc-accept-encoding").unwrap(), "gzip,identity");
         broker.close().await;
     })
     .await;
@@ -197,4 +209,72 @@ async fn a_large_request_is_not_read_before_there_is_memory_for_it() {
         }
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_connection_with_many_waiting_calls_does_not_hold_up_another() {
+    const CALLS: usize = 20;
+    with_timeout(async {
+        let broker = Broker::start(AccessSettings::default()).await;
+        let pool = &broker.state.memory.grpc_records;
+        // Once it is released, there is memory for one request at a time.
+        let [_reserve, _most] = leave_free(pool, 2_500).await;
+        let last = pool.acquire(None, 1_500).await;
+        let append = |channel: Channel| async move {
+            let record = Record { value: Some(vec![7; 1_500].into()), ..Default::default() };
+            let payload = Some(produce_request::Payload::Records([record].into_iter().collect()));
+            let response = log_client::LogClient::new(channel)
+                .append(ProduceRequest { payload, ..large_request() })
+                .await;
+            response.unwrap().into_inner().base_offset.unwrap()
+        };
+        let flood =
+            tokio::task::JoinSet::from_iter((0..CALLS).map(|_| append(broker.channel.clone()))).join_all();
+        let wait_for = async |waiters| {
+            while pool.waiters() < waiters {
+                tokio::task::yield_now().await;
+            }
+        };
+        let quiet = async {
+            wait_for(CALLS).await;
+            append(Channel::from_shared(format!("http://{}", broker.address)).unwrap().connect_lazy()).await
+        };
+        let releasing = async {
+            wait_for(CALLS + 1).await;
+            drop(last);
+        };
+        let (flood, quiet, ()) = tokio::join!(flood, quiet, releasing);
+        assert!(flood.iter().filter(|offset| **offset < quiet).count() <= 1, "{quiet} follows {flood:?}");
+        broker.close().await;
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn hundreds_of_unread_streams_delay_a_fetch_only_once() {
+    const STREAMS: usize = 800;
+    let mut broker = Broker::start(AccessSettings::default()).await;
+    write_backlog(&broker).await;
+    let endpoint = Channel::from_shared(format!("http://{}", broker.address)).unwrap();
+    broker.channel = endpoint
+        .initial_stream_window_size(64 << 10)
+        .initial_connection_window_size(512 << 20)
+        .connect_lazy();
+    let fetch = FetchRequest {
+        topic: ORDERS.into(),
+        format: RecordFormat::Batches.into(),
+        max_bytes: 1,
+        ..Default::default()
+    };
+    let consume =
+        Bytes::from(ConsumeRequest { start: Some(fetch.clone()), grant_bytes: u64::MAX }.encode_to_vec());
+    let mut streams = Vec::new();
+    for _ in 0..STREAMS {
+        streams.push(broker.call("Log/Consume", Request::new(consume.clone()), false).await.unwrap());
+    }
+    // The budget holds few batches. If each such round of streams took 3 s, the fetch would wait for over a minute.
+    let mut log = log_client::LogClient::new(broker.channel.clone());
+    with_timeout(async { assert!(log.fetch(fetch).await.unwrap().into_inner().batches.len() > BYTES) }).await;
+    drop(streams);
+    broker.close().await;
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use openraft::rt::WatchReceiver;
 
 use super::Raft;
-use super::handover::Silence;
+use super::slow_leader::Silence;
 
 /// Sends heartbeats whenever this controller leads and does not hand over, until Raft stops.
 pub(crate) async fn run(raft: Raft, interval: Duration, silence: Silence) {

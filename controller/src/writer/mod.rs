@@ -25,10 +25,10 @@ use crate::liveness::{Liveness, SessionTimeouts};
 use crate::options::FatalHook;
 use crate::queue::{CompletionCallback, Job, JobResult, QueueError};
 use crate::raft::formation::BootstrapParameters;
-use crate::raft::handover::Handover;
 use crate::raft::leadership::{LeaderState, Leadership};
 use crate::raft::local_node::LocalNode;
 use crate::raft::peers::Peers;
+use crate::raft::slow_leader::SlowLeader;
 use crate::raft::{Raft, formation, membership};
 use crate::state_machine::{ApplyOutcome, PublishedMetadata};
 use crate::timing::Timing;
@@ -59,7 +59,7 @@ pub(crate) struct Writer {
     pub closed_session_grace: Duration,
     pub local: Arc<LocalNode>,
     pub peers: Peers,
-    pub handover: Handover,
+    pub slow_leader: SlowLeader,
 }
 
 /// Leadership was lost, or the outcome of an entry is unknown: nothing more is decided in this active term.
@@ -122,7 +122,7 @@ impl Writer {
 
     /// Writes the first records of a new cluster, and completes what the previous controller left unfinished.
     async fn activate(&mut self, term: u64, term_start: &mut Option<TermStart>) -> Result<(), Resignation> {
-        self.handover.reset();
+        self.slow_leader.reset();
         let image = self.published.image();
         let session = self.timing.session_in(&image).session_timeout;
         let timeouts = SessionTimeouts { session, closed: self.closed_session_grace };
@@ -204,7 +204,7 @@ impl Writer {
                     }
                     continue;
                 }
-                () = self.handover.until_due() => {
+                () = self.slow_leader.until_due() => {
                     self.hand_over(term).await;
                     return true;
                 }
@@ -232,7 +232,7 @@ impl Writer {
         );
         let resigned = self.leader_state.wait_for(|now| !now.leads_in(term));
         // A controller that is still the leader afterwards is activated again.
-        let _ = tokio::time::timeout_at(self.handover.begin(term), resigned).await;
+        let _ = tokio::time::timeout_at(self.slow_leader.begin(term), resigned).await;
     }
 
     fn new_round(&self) -> Round {
@@ -316,7 +316,7 @@ impl Writer {
                 written = &mut write => {
                     return match written {
                         Ok(written) if ApplyOutcome::from_bytes(&written.data.outcome) == ApplyOutcome::Applied => {
-                            self.handover.record_commit(written.log_id.index, proposed_at.elapsed());
+                            self.slow_leader.record_commit(written.log_id.index, proposed_at.elapsed());
                             Ok(())
                         }
                         // Refused when it was applied, by every node: another leader came in between.

@@ -1,4 +1,4 @@
-//! What the writer reports of an entry that a later leader truncates.
+//! What the writer records when it is activated, and reports of an entry that a later leader truncates.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -17,14 +17,19 @@ use super::*;
 use crate::metadata_directory;
 use crate::raft::addresses::Addresses;
 
-/// Peers that elect this controller, and never respond to an entry with a command.
-struct Voters;
+/// Peers that elect this controller.
+#[derive(Clone, Copy, PartialEq)]
+enum Voters {
+    StoreCommands,
+    /// They never respond to an entry with a command.
+    IgnoreCommands,
+}
 
 impl RaftNetworkFactory<TypeConfig> for Voters {
     type Network = Self;
 
     async fn new_client(&mut self, _: VoterId, _: &VoterNode) -> Self {
-        Self
+        *self
     }
 }
 
@@ -36,7 +41,9 @@ impl RaftNetworkV2<TypeConfig> for Voters {
         request: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        if request.entries.iter().any(|entry| matches!(entry.payload, EntryPayload::Normal(_))) {
+        if *self == Self::IgnoreCommands
+            && request.entries.iter().any(|entry| matches!(entry.payload, EntryPayload::Normal(_)))
+        {
             std::future::pending().await
         }
         Ok(Ok(request.last_log_id()))
@@ -61,7 +68,7 @@ impl RaftNetworkV2<TypeConfig> for Voters {
     }
 }
 
-async fn writer() -> Writer {
+async fn writer(peers: Voters) -> Writer {
     let options = metadata_directory::DirectoryOptions {
         storage: Arc::new(MemoryStorage::new()),
         directory: PathBuf::from("/metadata"),
@@ -89,9 +96,8 @@ async fn writer() -> Writer {
         election_timeout_max: 600_000,
         ..openraft::Config::default()
     };
-    let raft = Raft::new(me, Arc::new(config), Voters, directory.opened.log, directory.opened.machine)
-        .await
-        .unwrap();
+    let raft =
+        Raft::new(me, Arc::new(config), peers, directory.opened.log, directory.opened.machine).await.unwrap();
     let voters = [me, VoterId::new(2, 2), VoterId::new(3, 3)];
     let voters: BTreeMap<_, _> = voters
         .into_iter()
@@ -101,7 +107,7 @@ async fn writer() -> Writer {
     // The writer still believes that it leads, as it does for a moment after it was deposed.
     let leader_state = LeaderState { term: 1, leadership: Leadership::Leading };
     Writer {
-        handover: Handover::new(&raft, local.pauses.clone(), Duration::from_secs(1)),
+        slow_leader: SlowLeader::new(&raft, local.pauses.clone(), Duration::from_secs(1)),
         raft,
         timing: Timing::new(directory.published.clone(), Default::default()),
         published: directory.published,
@@ -120,7 +126,7 @@ async fn writer() -> Writer {
 
 #[tokio::test]
 async fn the_outcome_of_a_truncated_entry_is_unknown() {
-    let mut writer = writer().await;
+    let mut writer = writer(Voters::IgnoreCommands).await;
     let raft = writer.raft.clone();
     let wait = raft.wait(Some(Duration::from_secs(20)));
     wait.applied_index_at_least(Some(1), "it is elected, and has committed its first entry").await.unwrap();
@@ -155,5 +161,26 @@ async fn the_outcome_of_a_truncated_entry_is_unknown() {
     let refused = writer.commit(term, MetadataOffset::new(0), feature()).await;
     assert_eq!(refused, Err(QueueError::NotActive { leader: None }), "this one was never in a log");
     drop(leader_state);
+    raft.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_term_gets_one_activation_record_however_often_it_is_activated() {
+    let mut writer = writer(Voters::StoreCommands).await;
+    let raft = writer.raft.clone();
+    let wait = raft.wait(Some(Duration::from_secs(20)));
+    wait.applied_index_at_least(Some(1), "it is elected, and has committed its first entry").await.unwrap();
+    let term = raft.metrics().borrow_watched().current_term;
+    let (_leader_state, seen) = watch::channel(LeaderState { term, leadership: Leadership::Leading });
+    writer.leader_state = seen;
+    let cluster = vltava_metadata::record::cluster(vltava_model::ClusterId::new(5));
+    let first = vec![cluster, vltava_metadata::record::level(Level::HIGHEST)];
+    writer.commit(term, MetadataOffset::new(0), first).await.unwrap();
+    // An earlier attempt in this term was interrupted before its record was written.
+    let mut term_start = Some(TermStart { term, offset: writer.published.image().offset().get() });
+    for _ in 0..3 {
+        assert!(writer.activate(term, &mut term_start).await.is_ok());
+        assert_eq!(writer.published.image().activations().count(), 1);
+    }
     raft.shutdown().await.unwrap();
 }

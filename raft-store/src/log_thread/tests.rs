@@ -136,3 +136,23 @@ fn a_closing_store_stops_waiting_for_space() {
     thread.join().unwrap();
     assert_eq!(watched.get(), None);
 }
+
+#[test]
+fn nothing_that_depends_on_an_abandoned_append_is_stored() {
+    let (log, has_room) = full_disk_log();
+    let (failure, _watched) = FailureReporter::new();
+    let (requests, thread) = spawn(log, failure.clone(), WriteTime::default()).unwrap();
+    failure.space_waits().give_up();
+    assert!(append(&requests, vec![stored(1, 1, 10)]).blocking_recv().unwrap().is_err());
+    has_room.store(true, std::sync::atomic::Ordering::Release);
+    requests.blocking_send(Request::NoteCommitted(Some(position(1, 1)))).unwrap();
+    requests.blocking_send(Request::PurgeUpTo(position(1, 1))).unwrap();
+    let (read, committed) = oneshot::channel();
+    requests.blocking_send(Request::ReadCommitted(read)).unwrap();
+    assert_eq!(committed.blocking_recv().unwrap().unwrap(), None);
+    let (bounds, response) = oneshot::channel();
+    requests.blocking_send(Request::Bounds(bounds)).unwrap();
+    assert_eq!(response.blocking_recv().unwrap().unwrap().last, Some(position(1, 0)));
+    drop(requests);
+    thread.join().unwrap();
+}

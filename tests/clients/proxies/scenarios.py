@@ -18,7 +18,8 @@ from functools import partial
 from itertools import pairwise
 from typing import Any
 
-from deployment import PORT, ROUTES, Deployment
+import grpc
+from deployment import NAME, PORT, ROUTES, Deployment
 from programs import HERE, TARGET, Program, equal, soon, suite, tell
 from slow_link import SlowLink
 
@@ -30,6 +31,7 @@ BACKLOG_RECORDS = 3000
 RECORD_BYTES = 4000
 # Above nginx's default limit for a request, and gRPC's for a response.
 LARGE_RECORD_BYTES = 5_600_000
+LARGE_TOKEN_BYTES = 50_000
 
 
 @dataclass(frozen=True)
@@ -166,6 +168,16 @@ def large_record(deployment: Deployment, route: str) -> None:
     soon("the delivered record", subscriber.lines, [str(LARGE_RECORD_BYTES)])
 
 
+def large_token(deployment: Deployment, route: str) -> None:
+    """Only the broker knows that the token is invalid, so its refusal shows that the proxy has passed it on."""
+    tls = grpc.ssl_channel_credentials(deployment.authority(route).read_bytes())
+    options = [("grpc.ssl_target_name_override", NAME), ("grpc.enable_http_proxy", 0)]
+    with grpc.secure_channel(f"{deployment.host(route)}:{PORT}", tls, options) as channel:
+        call = channel.unary_unary("/vltava.pubsub.v1.PubSub/Publish")
+        refusal = call.future(b"", 30, [("authorization", f"Bearer {'x' * LARGE_TOKEN_BYTES}")])
+        equal("the status", refusal.code(), grpc.StatusCode.UNAUTHENTICATED)
+
+
 def write_backlog(deployment: Deployment) -> None:
     deployment.vltava("topics", "create", "orders", "--partitions", "3")
     values = [base64.b64encode(os.urandom(RECORD_BYTES * 3 // 4)).decode() for _ in range(BACKLOG_RECORDS)]
@@ -193,6 +205,7 @@ def main() -> None:
         checks |= {f"{route}-publisher": partial(run.check_publisher, route) for route in routes}
         checks |= {each.group: partial(run.check_subscriber, each) for each in run.subscribers}
         checks |= {f"{route}-large": partial(large_record, deployment, route) for route in routes}
+        checks |= {f"{route}-token": partial(large_token, deployment, route) for route in routes}
         # `suite` ends the process without unwinding.
         checks["stop"] = stack.close
         suite("proxies", "python", checks)

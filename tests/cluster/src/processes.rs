@@ -35,9 +35,15 @@ impl Processes {
         self.file(id, "toml")
     }
 
-    /// Makes `command` preload the library that [`Self::shift_clock`] needs.
+    /// Makes `command` preload the library that [`Self::shift_clock`] and [`Self::delay_fsyncs`] need.
     pub fn preload_clock(&self, id: u32, command: &mut Command, library: &Path) {
         command.env("LD_PRELOAD", library).env("VLTAVA_CHAOS_CLOCK", self.file(id, "clock"));
+        command.env("VLTAVA_FSYNC_DELAY", self.file(id, "delay"));
+    }
+
+    /// Sets how much longer each fsync of a node takes, now and after restarts.
+    pub fn delay_fsyncs(&self, id: u32, delay: Duration) -> io::Result<()> {
+        std::fs::write(self.file(id, "delay"), delay.as_millis().to_string())
     }
 
     /// Sets how far a node's wall clock is ahead, now and after restarts. The first call must precede the

@@ -29,6 +29,12 @@ impl Cluster {
         self.or_panic(self.processes.shift_clock(id, seconds * 1_000_000_000));
     }
 
+    /// Makes each fsync of a node take longer. It needs [`Clocks::Shifted`].
+    pub fn delay_fsyncs(&self, id: u32, delay: Duration) {
+        assert_eq!(self.options.clocks, Clocks::Shifted, "the same library delays fsyncs");
+        self.or_panic(self.processes.delay_fsyncs(id, delay));
+    }
+
     /// Sets the binary that a node runs from its next start on; `None` for the one under test.
     pub fn run_with(&mut self, id: u32, binary: Option<&Path>) {
         self.node_mut(id).binary = binary.map(Path::to_owned);

@@ -40,6 +40,7 @@
 //! | `clocks` | wall clocks that are wrong by a month; retention by time |
 //! | `configs` | dynamic configs, and the configs that a node reports |
 //! | `disks` | log directories that fail, disks that are full |
+//! | `slow_disks` | fsyncs that take seconds, on one node or on all |
 //! | `descriptors` | too few file descriptors for all files and connections |
 //! | `damage` | flipped bits on disks |
 //! | `upgrades` | feature levels, and internal topics |
@@ -180,6 +181,7 @@ mod share_figures;
 mod share_groups;
 mod share_races;
 mod sign_on;
+mod slow_disks;
 mod stale_metadata;
 mod store_benchmarks;
 mod store_faults;

@@ -1,17 +1,19 @@
 //! The list of all rows, with their systems and figures. Records have 1 KiB unless a row says otherwise.
 
+use std::time::Duration;
+
 use super::faults::FaultTarget;
 use super::figures::{
-    BACKLOG_FIGURES, CACHE_FIGURES, GRPC_FIGURES, LIGHT_FIGURES, MIX_FIGURES, SHARE_RATE_FIGURES,
-    SHARE_WORK_FIGURES, TLS_FIGURES, background_figures, figure, gap_figures, mirror_backlog_figures,
-    ratio_figures, unpublished,
+    BACKLOG_FIGURES, CACHE_FIGURES, CONTROLLER_GAP_FIGURES, GRPC_FIGURES, LIGHT_FIGURES, MIX_FIGURES,
+    SHARE_RATE_FIGURES, SHARE_WORK_FIGURES, TLS_FIGURES, background_figures, figure, gap_figures,
+    mirror_backlog_figures, overload_figures, ratio_figures, unpublished,
 };
 use super::{
     Column, LoadFn, Row, Target, WarmUp, backlog, bare, clients, compaction, faults, groups, grpc, healing,
-    large_cluster, latency, loading, memory, mirror, mix, moves, page_cache, pubsub, rebalance, share, tail,
-    telemetry, tls, transactions, wide,
+    idle_clients, large_cluster, latency, loading, memory, mirror, mix, moves, overload, page_cache, pubsub,
+    rebalance, share, tail, telemetry, tls, transactions, wide,
 };
-use crate::systems::CONTROLLERS_ONLY;
+use crate::systems::{CLOUD_DISK, CONTROLLERS_ONLY};
 
 const UNSYNCED: &[Column] = &[Column::KAFKA, Column::VLTAVA_UNSYNCED];
 const AS_RELEASED: &[Column] = &[Column::KAFKA, Column::VLTAVA];
@@ -130,6 +132,20 @@ pub const ALL: &[Row] = &[
             figure("p99", "ms", Target::Unset),
         ],
         ..one_node(tail::small_fetches)
+    },
+    Row {
+        id: "idle-clients",
+        about: "produce latency of 100 KB batches beside clients that do no work",
+        figures: &[
+            figure("p50 alone", "ms", Target::Unset),
+            figure(
+                "relative to that, beside 2,000 idle consumers of 1,000 partitions without sessions",
+                "",
+                Target::AtMost(2.0),
+            ),
+            figure("beside 6 truncated requests of 90 MB", "", Target::AtMost(2.0)),
+        ],
+        ..one_node(idle_clients::beside)
     },
     Row {
         id: "small-records",
@@ -443,6 +459,37 @@ pub const ALL: &[Row] = &[
         figures: &[figure("join", "s", Target::AtMost(0.2)), figure("leave", "s", Target::AtMost(0.2))],
         warm_up: WarmUp::Cluster,
         ..three_nodes(rebalance::grpc)
+    },
+    Row {
+        id: "overload",
+        about: "40 librdkafka producers offer five times the capacity, with 2 ms per fsync",
+        columns: SYNCED_TOO,
+        figures: &overload_figures(Target::RatiosAtMost { released: 0.5, synced: 0.5 }),
+        settings: &[CLOUD_DISK],
+        ..three_nodes(|load| overload::flood(load, Duration::ZERO))
+    },
+    Row {
+        id: "overload-slow-disks",
+        about: "the same with 0.2 s per fsync",
+        columns: VLTAVA_ALONE,
+        figures: &overload_figures(Target::Unset),
+        settings: &[CLOUD_DISK],
+        warm_up: WarmUp::None,
+        ..three_nodes(|load| overload::flood(load, Duration::from_millis(200)))
+    },
+    Row {
+        id: "controller-slow",
+        about: "the longest time without an active controller once fsyncs take 1.2 s",
+        figures: CONTROLLER_GAP_FIGURES,
+        settings: &[CLOUD_DISK],
+        ..new_nodes(3, |load| overload::slow_controller(load, Duration::from_millis(1_200)))
+    },
+    Row {
+        id: "controller-slower",
+        about: "the same with 3 s",
+        figures: CONTROLLER_GAP_FIGURES,
+        settings: &[CLOUD_DISK],
+        ..new_nodes(3, |load| overload::slow_controller(load, Duration::from_secs(3)))
     },
     Row {
         id: "coordinator-killed",

@@ -48,9 +48,22 @@ impl ProducerContext for TimingContext {
     }
 }
 
-/// Counts (delivered, failed) only: timing millions of small records would cost more than sending them.
+/// Only counts: timing millions of small records would cost more than sending them.
 #[derive(Clone, Default)]
-struct CountingContext(Arc<(AtomicU64, AtomicU64)>);
+pub struct CountingContext {
+    delivered: Arc<AtomicU64>,
+    failed: Arc<AtomicU64>,
+}
+
+impl CountingContext {
+    /// Fails if any record was not delivered.
+    pub fn delivered(&self) -> Fallible<u64> {
+        match self.failed.load(Ordering::Relaxed) {
+            0 => Ok(self.delivered.load(Ordering::Relaxed)),
+            failed => Err(format!("{failed} records were not delivered").into()),
+        }
+    }
+}
 
 impl ClientContext for CountingContext {}
 
@@ -58,7 +71,7 @@ impl ProducerContext for CountingContext {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
-        let counter = if result.is_ok() { &self.0.0 } else { &self.0.1 };
+        let counter = if result.is_ok() { &self.delivered } else { &self.failed };
         counter.fetch_add(1, Ordering::Relaxed);
     }
 }
@@ -102,11 +115,7 @@ pub fn produce(
     }
     producer.flush(TIMEOUT)?;
     let cost = meter.stop()?;
-    let delivered = counts.0.0.load(Ordering::Relaxed);
-    let failed = counts.0.1.load(Ordering::Relaxed);
-    if failed > 0 {
-        return Err(format!("{failed} records were not delivered").into());
-    }
+    let delivered = counts.delivered()?;
     cost.print_counts("full batch", delivered as f64 * record as f64 / batch as f64);
     bare::expect(&topic, delivered)?;
     topic.delete(load.cluster)?;
@@ -178,6 +187,8 @@ pub fn open_light(load: &mut Load<'_, '_>) -> Fallible<Vec<f64>> {
 /// What an open loop has measured.
 pub struct OpenLoop {
     pub cost: Cost,
+    /// With those that were sent before the measurement.
+    pub records: u64,
     pub latencies: Histogram<u64>,
     /// How late the client's own thread woke up for each record: the pauses of the machine.
     pub late_wakeups: Histogram<u64>,
@@ -192,6 +203,19 @@ pub fn steady(
     should_continue: &dyn Fn(Duration) -> bool,
 ) -> Fallible<OpenLoop> {
     let topic = Topic::create(load.cluster, "open", partitions, load.is_synced)?;
+    let measured = steady_to(load, &topic, rate, should_continue)?;
+    bare::expect(&topic, measured.records)?;
+    topic.delete(load.cluster)?;
+    Ok(measured)
+}
+
+/// Like [`steady`], for a topic that exists.
+pub fn steady_to(
+    load: &Load<'_, '_>,
+    topic: &Topic,
+    rate: u32,
+    should_continue: &dyn Fn(Duration) -> bool,
+) -> Fallible<OpenLoop> {
     let latencies = Mutex::new(bare::latencies()?);
     let deliveries =
         Arc::new(Deliveries { delivered: AtomicU64::new(0), failed: AtomicU64::new(0), latencies });
@@ -202,7 +226,7 @@ pub fn steady(
     producer.client().fetch_metadata(Some(&topic.name), TIMEOUT)?;
     let value = [b'v'; 1024];
     // The client connects to a leader only when it has a record for it, and would hold the next ones back.
-    for partition in 0..partitions as i32 {
+    for partition in 0..topic.leaders.len() as i32 {
         let first = BaseRecord::<[u8], [u8], _>::with_opaque_to(&topic.name, Box::new(Instant::now()));
         producer.send(first.partition(partition).payload(&value)).map_err(|(error, _)| error)?;
     }
@@ -226,8 +250,7 @@ pub fn steady(
     if failed > 0 {
         return Err(format!("{failed} records were not delivered").into());
     }
-    bare::expect(&topic, deliveries.delivered.load(Ordering::Relaxed))?;
-    topic.delete(load.cluster)?;
+    let records = deliveries.delivered.load(Ordering::Relaxed);
     let latencies = deliveries.latencies.lock().unwrap_or_else(PoisonError::into_inner);
-    Ok(OpenLoop { cost, latencies: latencies.clone(), late_wakeups })
+    Ok(OpenLoop { cost, records, latencies: latencies.clone(), late_wakeups })
 }

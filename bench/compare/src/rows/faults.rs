@@ -67,13 +67,23 @@ pub fn wait_before_fault(load: &Load<'_, '_>) {
 
 /// The three nodes, starting with the active controller.
 pub fn controller_first(cluster: &Cluster<'_>) -> Fallible<Vec<usize>> {
+    Ok(led_by(quorum_leader(cluster)?.node))
+}
+
+pub struct QuorumLeader {
+    pub node: usize,
+    pub term: i32,
+}
+
+pub fn quorum_leader(cluster: &Cluster<'_>) -> Fallible<QuorumLeader> {
     let topic =
         TopicData { topic_name: "__cluster_metadata".to_owned(), partitions: vec![Default::default()] };
     let response =
         Connection::open(cluster.address())?.call(1, &DescribeQuorumRequest { topics: vec![topic] })?;
     let log = response.topics.first().and_then(|topic| topic.partitions.first());
     let log = log.filter(|log| log.error_code == 0 && log.leader_id > 0);
-    Ok(led_by(log.ok_or_else(|| format!("no controller is active: {response:?}"))?.leader_id as usize))
+    let log = log.ok_or_else(|| format!("no controller is active: {response:?}"))?;
+    Ok(QuorumLeader { node: log.leader_id as usize, term: log.leader_epoch })
 }
 
 #[derive(Clone, Copy)]

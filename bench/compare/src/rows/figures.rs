@@ -100,3 +100,19 @@ pub const fn ratio_figures(
         figure(reference, unit, Target::Unset),
     ]
 }
+
+pub const fn overload_figures(quiet_p99: Target) -> [Figure; 6] {
+    [
+        figure("throughput", "MB/s", Target::Unset),
+        figure("relative to the peak", "", Target::AtLeast(0.9)),
+        figure("p99 of a quiet producer", "ms", quiet_p99),
+        figure("ISR changes", "", Target::AtMost(0.0)),
+        figure("elections", "", Target::AtMost(0.0)),
+        figure("duplicates", "records", Target::AtMost(0.0)),
+    ]
+}
+
+pub const CONTROLLER_GAP_FIGURES: &[Figure] = &[
+    figure("if its own disk is slow", "s", Target::AtMost(10.0)),
+    figure("if all disks are", "s", Target::AtMost(10.0)),
+];

@@ -17,6 +17,7 @@
 //! | `share`, `members` | share groups, with Kafka's Java client |
 //! | `wide` | many partitions without traffic |
 //! | `faults`, `healing` | failover times and repairs |
+//! | `overload`, `idle_clients` | too many records, slow disks, and clients that only hold memory |
 //! | `memory`, `large_cluster`, `stand_ins` | a broker and a controller quorum at scale |
 //! | `pubsub`, `telemetry` | the costs of these features |
 //! | `tls` | librdkafka's throughput with and without TLS |
@@ -35,6 +36,7 @@ mod figures;
 mod groups;
 mod grpc;
 mod healing;
+mod idle_clients;
 mod large_cluster;
 mod latency;
 mod loading;
@@ -43,6 +45,7 @@ mod memory;
 mod mirror;
 mod mix;
 mod moves;
+mod overload;
 mod page_cache;
 mod pubsub;
 mod rebalance;

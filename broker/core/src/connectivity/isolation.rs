@@ -21,8 +21,6 @@ use crate::channel;
 use crate::shard::command::Command;
 use crate::state::BrokerState;
 
-/// Time is counted in ticks, so that a paused or starved process does not blame the network for responses
-/// that it had no chance to read.
 const TICK: Duration = Duration::from_millis(100);
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
@@ -38,7 +36,7 @@ enum Finding {
     Voter { address: String, has_leader: bool },
 }
 
-/// Runs until the task is aborted.
+/// Runs until the task is aborted, on the runtime whose pauses the broker tracks.
 pub async fn run(state: Arc<BrokerState>) {
     loop {
         let contact = state.controller_contact.last();
@@ -64,7 +62,7 @@ async fn investigate(state: &Arc<BrokerState>, timeout: Duration) {
         tasks: JoinSet::new(),
     };
     let mut evidence = Evidence::new(state.node_id, timeout + PROBE_INTERVAL);
-    let mut now = timeout / 2;
+    let began = state.pauses.running_time();
     let mut applied = Verdict::Serving;
     loop {
         tokio::time::sleep(TICK).await;
@@ -75,7 +73,7 @@ async fn investigate(state: &Arc<BrokerState>, timeout: Duration) {
         if is_back || state.admission.phase() == AdmissionPhase::Left {
             break;
         }
-        now += TICK;
+        let now = timeout / 2 + (state.pauses.running_time() - began);
         let voters = state.controller_contact.voters();
         probes.start_missing(state, &voters);
         while let Ok(finding) = findings.try_recv() {

@@ -360,7 +360,7 @@ fn heartbeat(
         unreachable_brokers: state.links.unreachable().into_iter().map(NodeId::get).collect(),
         stored_broker_epoch: state.directories.has_stored_epoch(epoch).then_some(epoch.get()),
         has_all_directories: state.directories.are_all_online(),
-        disks: state.report_paces(),
+        disks: state.report_latencies(),
     })
 }
 
@@ -410,10 +410,10 @@ fn handle_message(
                 let voters = image.brokers().filter(|broker| has_vote(broker.node_id)).count();
                 state.clock.update(state.node_id, &reply.clocks, voters);
             }
-            let is_listed = |node: NodeId| reply.paces.iter().any(|it| it.broker_id == node.get());
+            let is_listed = |node: NodeId| reply.latencies.iter().any(|it| it.broker_id == node.get());
             let is_live = |node| image.broker(node).is_some_and(|it| it.state != RegistrationState::Fenced);
             let is_peer = |node| node != state.node_id && (is_live(node) || is_listed(node));
-            state.peer_disks.update(&reply.paces, std::time::Instant::now(), is_peer);
+            state.peer_disks.update(&reply.latencies, std::time::Instant::now(), is_peer);
             state.set_active(is_active);
             state.controller_contact.set_voters(reply.voter_addresses);
             if reply.has_duplicate {

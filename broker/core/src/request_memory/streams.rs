@@ -2,11 +2,13 @@
 //!
 //! A connection may always hold one response. It gets further ones while it holds no more than remains free, so a
 //! call waits only for other calls of its own connection. If one of those is not read, its memory moves to a pool for
-//! stalled streams and the connection continues.
+//! stalled streams and the connection continues. A client that leaves one stream unread often leaves hundreds, so the
+//! next ones get less time.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, Semaphore};
 use vltava_model::locking::MutexExt;
@@ -18,6 +20,15 @@ const RESPONSE_BYTES_MIN: usize = 32 << 10;
 
 /// The smallest share of a stream that has waited: one batch of the clients' default size.
 const SHARE_BYTES_MIN: usize = 1 << 20;
+
+/// How long an unread stream delays the others of its connection before it is set aside.
+const SET_ASIDE_AFTER: Duration = Duration::from_secs(1);
+
+/// The same before it is reset, if it cannot be set aside.
+const RESET_AFTER: Duration = Duration::from_secs(3);
+
+/// For how long one stream's stall also counts for the other stalled streams of its connection.
+const STALL_LIFETIME: Duration = Duration::from_secs(3);
 
 /// The connections that have open calls, by their numbers.
 #[derive(Default)]
@@ -32,6 +43,13 @@ pub(super) struct ConnectionAccount {
     /// Held by the waiter that is next.
     turn: tokio::sync::Mutex<()>,
     released: Notify,
+    longest_stall: Mutex<Option<Stall>>,
+}
+
+#[derive(Clone, Copy)]
+struct Stall {
+    length: Duration,
+    seen_at: Instant,
 }
 
 impl ConnectionAccount {
@@ -43,11 +61,19 @@ impl ConnectionAccount {
             waiters: AtomicUsize::new(0),
             turn: tokio::sync::Mutex::new(()),
             released: Notify::new(),
+            longest_stall: Mutex::default(),
         }
     }
 
     fn has_waiters(&self) -> bool {
         self.waiters.load(Ordering::SeqCst) > 0
+    }
+
+    /// Returns the length of the longest recent stall.
+    fn record_stall(&self, stall: Stall) -> Duration {
+        let mut longest = self.longest_stall.locked();
+        longest.take_if(|it| it.length <= stall.length || stall.seen_at - it.seen_at > STALL_LIFETIME);
+        longest.get_or_insert(stall).length
     }
 }
 
@@ -162,16 +188,20 @@ impl StreamMemory {
         ResponsePermit { stream: self.clone(), kib: kib(bytes), bytes }
     }
 
-    /// Lets the connection's other streams continue while the client does not read this one. Returns false if they
-    /// are waiting and the pool for stalled streams is full, so that only the end of this stream can help them.
-    pub fn set_aside(&self) -> bool {
+    /// Lets the connection's other streams continue while the client has not read this one for `stall`. Returns false if
+    /// they are waiting and the pool for stalled streams is full, so that only the end of this stream can help them.
+    pub fn set_aside(&self, stall: Duration, now: Instant) -> bool {
         let connection = &self.0.connection;
         let mut holding = self.0.holding.locked();
         if holding.is_stalled || holding.kib == 0 || !connection.has_waiters() {
             return true;
         }
+        let stall = connection.record_stall(Stall { length: stall, seen_at: now });
+        if stall < SET_ASIDE_AFTER {
+            return true;
+        }
         let Ok(permit) = connection.stalled.try_acquire_many(super::permits(holding.kib)) else {
-            return false;
+            return stall < RESET_AFTER;
         };
         connection.responses.add_permits(holding.pooled_kib);
         holding.pooled_kib = permit.num_permits();
@@ -327,17 +357,35 @@ mod tests {
     }
 
     #[test]
+    fn a_stall_that_delays_others_shortens_the_next_ones_for_a_while() {
+        let memory = ResponseMemory::new(BUDGET, 0);
+        let unread = fill(&memory, 1);
+        let (brief, now) = (Duration::from_millis(1), Instant::now());
+        let is_kept = |at: usize, stall, now| unread[at].stream.set_aside(stall, now);
+        assert!(is_kept(0, RESET_AFTER, now), "nobody is waiting yet");
+        let stream = memory.stream(Some(1));
+        let mut waiting = Box::pin(stream.acquire(BATCH));
+        assert!((&mut waiting).now_or_never().is_none());
+        assert!(is_kept(0, RESET_AFTER - brief, now) && is_kept(1, brief, now));
+        assert!(!is_kept(0, RESET_AFTER, now) && !is_kept(1, brief, now + STALL_LIFETIME));
+        assert!(is_kept(2, brief, now + STALL_LIFETIME + brief));
+    }
+
+    #[test]
     fn unread_streams_make_way_until_their_pool_is_full() {
         let memory = ResponseMemory::new(BUDGET, BUDGET);
         let mut active = fill(&memory, 1);
         let mut stalled = Vec::new();
-        assert!(active[0].stream.set_aside() && unsent(&memory, 1).is_none(), "nobody is waiting yet");
+        assert!(
+            active[0].stream.set_aside(RESET_AFTER, Instant::now()) && unsent(&memory, 1).is_none(),
+            "nobody is waiting yet"
+        );
         loop {
             let stream = memory.stream(Some(1));
             let mut waiting = Box::pin(stream.acquire(BATCH));
             assert!((&mut waiting).now_or_never().is_none());
             let unread = active.remove(0);
-            if !unread.stream.set_aside() {
+            if !unread.stream.set_aside(RESET_AFTER, Instant::now()) {
                 drop(unread);
                 assert!(waiting.now_or_never().is_some());
                 break;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use vltava_commitlog::durability::{JournalError, SyncPriority};
 use vltava_commitlog::log::{LogError, NewerFormat, SyncPoint, UnsavedEpochs};
 use vltava_model::{DirectoryId, ErrorCode, NodeId, Offset, TopicPartition};
-use vltava_partition::{AckOffsets, Effect, LogPosition, Paces, RequestToken, Time};
+use vltava_partition::{AckOffsets, DiskLatencies, Effect, LogPosition, RequestToken, Time};
 use vltava_threads::queue::Receiver;
 
 use super::group::{self, Completion, JournalGroups};
@@ -65,9 +65,9 @@ pub(super) type Ack = (RequestToken, Result<AckOffsets, ErrorCode>);
 /// The buffers, queues and timers that a shard keeps between turns for its replicas.
 pub(super) struct TurnResources {
     pub origin: Instant,
-    pub paces: Paces,
-    /// When `paces` must be read again.
-    pub paces_expire_at: Time,
+    pub latencies: DiskLatencies,
+    /// When `latencies` must be read again.
+    pub latencies_expire_at: Time,
     pub tokens: u64,
     pub effects: Vec<Effect>,
     pub acks: Vec<Ack>,

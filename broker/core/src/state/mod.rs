@@ -4,7 +4,7 @@
 //! Only the reconciler writes the image and the partitions; everything else reads snapshots.
 
 pub mod consumed_offsets;
-mod disk_paces;
+mod disk_latencies;
 pub mod schema_cache;
 pub mod verified_partitions;
 

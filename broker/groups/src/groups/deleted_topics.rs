@@ -4,6 +4,7 @@
 //! it, they are *parked* under a name that no topic can have, before that topic's first commit. When their
 //! topic is restored, they move to its name.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use vltava_coordinator::{Coordinator, GroupId, OffsetAndMetadata, OffsetKey, Output};
@@ -25,17 +26,21 @@ pub enum Misplaced {
 impl Misplaced {
     /// Notes the changes between two images; `resized` has the names of topics that came or went. The deletion of
     /// a topic whose name no other one has had moves nothing.
-    pub fn note(&mut self, before: &Image, image: &Image, resized: &[Arc<str>]) {
-        let is_contested = |name: &Arc<str>| {
+    pub fn note(&mut self, groups: &Coordinator, before: &Image, image: &Image, resized: &[Arc<str>]) {
+        let Self::Only(misplaced) = self else { return };
+        let is_contested = |name: &&Arc<str>| {
             let holder = image.topic_named(name).or_else(|| Some(image.last_deleted(name)?.0));
             image.topics_once_named(name).any(|former| holder.is_none_or(|holder| holder.id != former.id))
         };
-        let is_restored = |name: &Arc<str>| {
-            before.deleted_topics_named(name).any(|(topic, _)| image.topic(topic.id).is_some())
-        };
         let deleted = image.deleted_topics_changed_since(before);
-        if resized.iter().chain(&deleted).any(is_contested) || deleted.iter().any(is_restored) {
-            *self = Self::All;
+        let mut names: BTreeSet<_> = resized.iter().chain(&deleted).filter(is_contested).cloned().collect();
+        for (topic, _) in deleted.iter().flat_map(|name| before.deleted_topics_named(name)) {
+            if image.stored_topic(topic.id).is_some_and(|now| !now.is_deleted() || now.name != topic.name) {
+                names.extend([topic.name.clone(), parked_name(topic.id)]);
+            }
+        }
+        if !names.is_empty() {
+            misplaced.extend(groups.groups_with_offsets_of(&names));
         }
     }
 
@@ -57,7 +62,11 @@ fn new_name(image: &Image, name: &str, id: TopicId) -> Option<Arc<str>> {
     }
     let is_last_of_name =
         image.topic_named(name).is_none() && image.last_deleted(name).is_some_and(|(last, _)| last.id == id);
-    (!is_last_of_name && !name.starts_with(PARKED)).then(|| format!("{PARKED}{id}").into())
+    (!is_last_of_name && !name.starts_with(PARKED)).then(|| parked_name(id))
+}
+
+fn parked_name(id: TopicId) -> Arc<str> {
+    format!("{PARKED}{id}").into()
 }
 
 /// Whether the offset waits for its topic to be restored: it is not listed, and does not expire.
@@ -99,7 +108,7 @@ mod tests {
     impl Follower {
         fn apply(&mut self, records: &[MetadataRecord]) {
             let image = self.image.replayed(self.image.offset(), records).unwrap();
-            self.misplaced.note(&self.image, &image, &image.topics_resized_since(&self.image));
+            self.misplaced.note(&self.groups, &self.image, &image, &image.topics_resized_since(&self.image));
             self.full_scans += usize::from(matches!(self.misplaced, Misplaced::All));
             let mut output = Output::default();
             self.misplaced.resolve(&mut self.groups, &image, &mut output);
@@ -148,7 +157,6 @@ mod tests {
         follower.create_and_commit(OLD, 70);
         follower.delete(OLD);
         assert_eq!(follower.offsets(), (String::new(), 1));
-        assert_eq!(follower.full_scans, 1, "only loading has visited all offsets");
         follower.create_and_commit(NEW, 3);
         assert_eq!(follower.offsets(), ("orders=3".into(), 2));
         follower.delete(NEW);
@@ -159,5 +167,6 @@ mod tests {
         follower.delete(OLD);
         follower.apply(&[record::topic_removed(OLD)]);
         assert_eq!(follower.offsets(), ("other=3".into(), 1));
+        assert_eq!(follower.full_scans, 1, "only loading has visited all offsets");
     }
 }

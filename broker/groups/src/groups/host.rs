@@ -205,7 +205,7 @@ impl Host for GroupHost {
         changed_topics.extend(image.topics_reauthorised_since(&self.applied_image));
         // A commit may have arrived after the offsets of its topic were moved.
         let mut misplaced = if is_expiry_due { Misplaced::All } else { self.misplaced.clone() };
-        misplaced.note(&self.applied_image, &image, &changed_topics);
+        misplaced.note(groups, &self.applied_image, &image, &changed_topics);
         changed_topics.extend(image.topics_relocated_since(&self.applied_image));
         let metadata = MetadataUpdate { image, changed_topics, misplaced };
         let mut result = self.run_jobs(groups, jobs, is_expiry_due, metadata);

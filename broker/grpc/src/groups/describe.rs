@@ -83,7 +83,14 @@ pub async fn describe(
             .members
             .into_iter()
             .zip(owned)
-            .map(|(description, owned)| member(description, owned))
+            .map(|(description, owned)| {
+                let revoking = description.consumer.iter().flat_map(|consumer| &consumer.revoking);
+                let key = |it: &TopicPartition| {
+                    Some(OffsetKey { topic: image.topic(it.topic)?.name.clone(), partition: it.partition })
+                };
+                let revoking = revoking.filter_map(key).filter(may_describe).collect();
+                member(description, owned, revoking)
+            })
             .collect(),
     })
 }
@@ -95,13 +102,14 @@ fn not_ready_reason(caller: &Caller, group: StreamsGroupDescription) -> Option<S
     Some(if is_visible { reason } else { "to see the cause, get Describe on all its topics".to_owned() })
 }
 
-fn member(description: MemberDescription, owned: Vec<OffsetKey>) -> GroupMember {
+fn member(description: MemberDescription, owned: Vec<OffsetKey>, revoking: Vec<OffsetKey>) -> GroupMember {
     GroupMember {
         member_id: description.member.to_string(),
         instance_id: description.instance.map(|instance| instance.to_string()),
         client_id: description.client_id.to_string(),
         client_host: description.client_host.to_string(),
         partitions: owned.into_iter().map(named_partition).collect(),
+        revoking: revoking.into_iter().map(named_partition).collect(),
     }
 }
 

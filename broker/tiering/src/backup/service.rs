@@ -86,6 +86,6 @@ async fn import_batches(
 ) -> Result<ImportBatchesResponse, Refusal> {
     quotas::wait(caller, QuotaKey::ProducerByteRate).await;
     quotas::record_bytes(caller, QuotaKey::ProducerByteRate, request.batches.len());
-    let _permit = state.memory.grpc_records.acquire(request.batches.len()).await;
+    let _permit = state.memory.grpc_records.acquire(caller.connection_number(), request.batches.len()).await;
     import::import_batches(state, caller, request).await
 }

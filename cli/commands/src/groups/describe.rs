@@ -89,9 +89,13 @@ struct Member {
     instance: Option<String>,
     client: String,
     host: String,
-    /// By topic.
-    partitions: BTreeMap<String, Vec<u32>>,
+    partitions: PartitionsByTopic,
+    /// What it must still give up before a rebalance can end.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    revoking: PartitionsByTopic,
 }
+
+type PartitionsByTopic = BTreeMap<String, Vec<u32>>;
 
 #[derive(Serialize)]
 pub struct Group {
@@ -203,18 +207,29 @@ const fn lag_reason(reason: LagReason) -> Option<&'static str> {
     }
 }
 
+fn by_topic(all: Vec<NamedPartition>) -> PartitionsByTopic {
+    let mut partitions = PartitionsByTopic::new();
+    for NamedPartition { topic, partition } in all {
+        partitions.entry(topic).or_default().push(partition);
+    }
+    partitions
+}
+
+fn partition_list(partitions: &PartitionsByTopic) -> String {
+    let topics =
+        partitions.iter().map(|(topic, numbers)| format!("{}:{}", one_line(topic), output::numbers(numbers)));
+    topics.collect::<Vec<_>>().join(" ")
+}
+
 impl From<GroupMember> for Member {
     fn from(member: GroupMember) -> Self {
-        let mut partitions: BTreeMap<String, Vec<u32>> = BTreeMap::new();
-        for NamedPartition { topic, partition } in member.partitions {
-            partitions.entry(topic).or_default().push(partition);
-        }
         Self {
             member: member.member_id,
             instance: member.instance_id,
             client: member.client_id,
             host: member.client_host,
-            partitions,
+            partitions: by_topic(member.partitions),
+            revoking: by_topic(member.revoking),
         }
     }
 }
@@ -242,6 +257,10 @@ fn block(group: &GroupDescription) -> String {
     );
     if let Some(reason) = &group.not_ready_reason {
         text.push_str(&format!("  Not ready: {}\n", one_line(reason)));
+    }
+    for member in group.members.iter().filter(|member| !member.revoking.is_empty()) {
+        let (member, partitions) = (one_line(&member.member), partition_list(&member.revoking));
+        text.push_str(&format!("  The rebalance waits for member {member} to give up {partitions}\n"));
     }
     if !group.partitions.is_empty() {
         let headings = ["topic", "partition", "committed", "log end", "lag", "seconds", "reason", "member"];
@@ -278,11 +297,7 @@ fn block(group: &GroupDescription) -> String {
     if !group.members.is_empty() {
         let mut rows = Rows::new(&["member", "instance", "client", "host", "partitions"]);
         for member in &group.members {
-            let owned = member
-                .partitions
-                .iter()
-                .map(|(topic, numbers)| format!("{}:{}", one_line(topic), output::numbers(numbers)));
-            let owned = owned.collect::<Vec<_>>().join(" ");
+            let owned = partition_list(&member.partitions);
             rows.add([
                 one_line(&member.member),
                 or_dash(member.instance.as_deref().map(one_line)),
@@ -367,6 +382,13 @@ mod tests {
             "member": "app-1", "instance": null, "client": "app\n", "host": "/10.0.0.1", "partitions": {"orders": [0, 2]},
         });
         assert_eq!(json["members"][0], member);
+    }
+
+    #[test]
+    fn a_rebalance_names_the_member_that_it_waits_for() {
+        let mut group = described();
+        group.members[0].revoking.insert("orders".into(), vec![1]);
+        assert!(block(&group).contains("\n  The rebalance waits for member app-1 to give up orders:1\n"));
     }
 
     #[test]

@@ -36,7 +36,7 @@ pub mod batch;
 #[doc(hidden)]
 pub mod branches;
 pub mod configs;
-mod disk_pace;
+mod disk_latency;
 pub mod durations;
 pub mod epochs;
 pub mod error;
@@ -69,7 +69,7 @@ mod testing;
 pub use address::Address;
 pub use backoff::Backoff;
 #[doc(hidden)]
-pub use disk_pace::DiskPace;
+pub use disk_latency::{DiskLatency, FAR_SLOWER};
 pub use error::{ErrorClass, ErrorCode};
 pub use ids::*;
 pub use level::{Level, LevelRange};

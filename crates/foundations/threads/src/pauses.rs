@@ -22,10 +22,10 @@ const NOTABLE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Clones share their state. It needs [`Pauses::track`].
 #[derive(Clone, Debug, Default)]
-pub struct Pauses(Arc<Mutex<History>>);
+pub struct Pauses(Arc<Mutex<PauseHistory>>);
 
 #[derive(Debug, Default)]
-struct History {
+struct PauseHistory {
     last_tick: Option<Instant>,
     /// Oldest first.
     recent: VecDeque<Pause>,
@@ -39,7 +39,7 @@ struct Pause {
     ended: Instant,
 }
 
-impl History {
+impl PauseHistory {
     /// The pause that has just ended, if another task runs before the next tick does.
     fn unrecorded(&self, now: Instant) -> Option<Pause> {
         Some(Pause { began: self.last_tick? + STEP_MAX, ended: now }).filter(|pause| pause.began < now)

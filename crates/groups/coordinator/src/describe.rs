@@ -183,6 +183,8 @@ pub struct ConsumerMemberDescription {
     pub pattern: Option<Arc<str>>,
     /// The partitions that it owns, with those that it has yet to revoke.
     pub assigned: Vec<TopicPartition>,
+    /// Those that it has yet to revoke.
+    pub revoking: Vec<TopicPartition>,
     /// Its target assignment.
     pub target: Vec<TopicPartition>,
     /// Whether it is a member of the classic protocol.
@@ -228,6 +230,7 @@ impl GroupDescription {
                     topics: member.metadata.topics.clone(),
                     pattern: None,
                     assigned: partitions.to_vec(),
+                    revoking: Vec::new(),
                     target: partitions.to_vec(),
                     is_classic: false,
                 }),
@@ -282,6 +285,7 @@ impl GroupDescription {
                 topics: member.metadata.topics.clone(),
                 pattern: member.metadata.pattern.clone(),
                 assigned: member.assigned.clone().union(member.revoking.clone()).keys().copied().collect(),
+                revoking: member.revoking.keys().copied().collect(),
                 target: member.target.iter().copied().collect(),
                 is_classic: member.metadata.classic.is_some(),
             }),

@@ -22,6 +22,11 @@ struct OffsetMove {
 }
 
 impl Coordinator {
+    /// The groups that have a committed or pending offset under one of these names.
+    pub fn groups_with_offsets_of(&self, topics: &BTreeSet<Arc<str>>) -> impl Iterator<Item = GroupId> {
+        self.groups.iter().filter(|(_, group)| group.offsets.has_any_topic(topics)).map(|(id, _)| id.clone())
+    }
+
     /// Moves the offsets of these groups, or of all, for which `new_name` returns a name. Returns the groups
     /// in which an open transaction is in the way: call it again for them.
     pub fn move_offsets(

@@ -1,5 +1,6 @@
 //! Committed offsets of one group.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -90,6 +91,18 @@ impl Offsets {
     /// All partitions with a committed or pending offset.
     pub fn keys(&self) -> impl Iterator<Item = &OffsetKey> {
         self.committed.keys().chain(self.pending.keys().filter(|key| !self.committed.contains_key(*key)))
+    }
+
+    /// Searches the larger collection for each entry of the smaller one.
+    pub fn has_any_topic(&self, topics: &BTreeSet<Arc<str>>) -> bool {
+        if self.committed.len() + self.pending.len() < topics.len() {
+            return self.keys().any(|key| topics.contains(&key.topic));
+        }
+        topics.iter().any(|topic| {
+            let first = OffsetKey { topic: topic.clone(), partition: PartitionIndex::new(0) };
+            self.committed.get_next(&first).is_some_and(|(key, _)| key.topic == *topic)
+                || self.pending.get_next(&first).is_some_and(|(key, _)| key.topic == *topic)
+        })
     }
 
     /// Replaces an offset, or deletes it. Returns whether there was one.

@@ -9,8 +9,8 @@ use crate::effect::{AckOffsets, Effect};
 use crate::event::{
     AppendStatus, Assignment, Durability, PartitionSettings, ProposalId, ReplicaIdentity, RequestToken,
 };
+use crate::latency::DiskLatencies;
 use crate::offsets::LogState;
-use crate::pace::Paces;
 
 /// Everything of a step but the role itself.
 pub(crate) struct Context<'a> {
@@ -21,7 +21,7 @@ pub(crate) struct Context<'a> {
     pub(crate) append_status: AppendStatus,
     pub(crate) proposals: &'a mut u64,
     pub(crate) now: Time,
-    pub(crate) paces: &'a Paces,
+    pub(crate) latencies: &'a DiskLatencies,
     pub(crate) effects: &'a mut Vec<Effect>,
 }
 

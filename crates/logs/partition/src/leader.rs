@@ -31,6 +31,7 @@ const REJOIN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Leader {
     epoch: LeaderEpoch,
     epoch_start: Offset,
+    pub(crate) began_at: Time,
     pub(crate) isr: Isr,
     pub(crate) remotes: BTreeMap<NodeId, RemoteReplica>,
     /// Whether it has been the only member of the ISR in this epoch.
@@ -68,6 +69,7 @@ impl Leader {
             remotes: BTreeMap::new(),
             has_led_alone: false,
             successors: Successors::default(),
+            began_at: ctx.now,
             stall: StallDetector::new(ctx.now),
             reviewed_at: ctx.now,
             holds_back_follower: false,
@@ -394,7 +396,7 @@ impl Leader {
         };
         if self.stall.is_overdue(is_awaited(Some(offsets.replicated(durability))), stall_max, ctx.now) {
             let limit = self.stall_limit(ctx, ctx.local.node);
-            self.stall.check(ctx.paces.progressed_at(ctx.local.directory, durability), limit, ctx.now);
+            self.stall.check(ctx.latencies.progressed_at(ctx.local.directory, durability), limit, ctx.now);
         } else {
             self.stall.clear();
         }
@@ -409,7 +411,7 @@ impl Leader {
         for node in overdue {
             let limit = self.stall_limit(ctx, node);
             let remote = self.remotes.get_mut(&node).expect("it was just found");
-            remote.check_stall(ctx.paces, durability, limit, ctx.now);
+            remote.check_stall(ctx.latencies, durability, limit, ctx.now);
         }
     }
 

@@ -1,6 +1,6 @@
 //! Replication of one partition as a pure state machine.
 //!
-//! [`Partition::step`] takes an [`Event`], the time and the [`Paces`] of the disks, and returns [`Effect`]s, which its caller must run.
+//! [`Partition::step`] takes an [`Event`], the time and the [`DiskLatencies`] of the disks, and returns [`Effect`]s, which its caller must run.
 //! It does no I/O, reads no clock and draws no random number, so the same events give the same effects.
 //!
 //! | module | contents |
@@ -12,7 +12,7 @@
 //! | `handover` | a leader yields to a follower whose log extends its own |
 //! | `remote` | a follower as its leader sees it |
 //! | `stall_detector` | detection of stalled replicas |
-//! | `pace` | which replicas are slower than their peers, and how long a stall may take |
+//! | `latency` | which replicas are slower than their peers, and how long a stall may take |
 //! | `membership` | which replicas should be in the ISR |
 //! | `isr` | the committed ISR and the one change that may be pending |
 //! | `follower` | truncation to the point of divergence, then appends from the leader |
@@ -45,11 +45,11 @@ mod event;
 mod follower;
 mod handover;
 mod isr;
+mod latency;
 mod leader;
 mod machine;
 mod membership;
 mod offsets;
-mod pace;
 mod remote;
 mod stall_detector;
 mod tombstones;
@@ -65,9 +65,9 @@ pub use event::{
     Produce, ProposalId, ReplicaIdentity, RequestToken, StreamNumber, UncleanElection,
 };
 pub use handover::RECENT_EPOCHS_MAX;
+pub use latency::{DiskLatencies, DiskProgress};
 pub use machine::Partition;
 pub use offsets::{LogPosition, Offsets, StoredWatermark};
-pub use pace::{DiskProgress, FAR_SLOWER, Paces};
 pub use tombstones::{CompactedReplica, TombstoneSurvey};
 pub use view::FollowerView;
 pub use vltava_model::Time;

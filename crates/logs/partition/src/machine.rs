@@ -11,9 +11,9 @@ use crate::event::{
     ReplicaIdentity, RequestToken,
 };
 use crate::follower::{Follower, NOT_LEADER};
+use crate::latency::DiskLatencies;
 use crate::leader::Leader;
 use crate::offsets::{LogState, Offsets, StoredWatermark};
-use crate::pace::Paces;
 
 /// One replica of one partition. See the crate's documentation for the duties of the caller.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ pub(crate) enum Role {
 /// What comes with an event.
 struct Step<'a> {
     now: Time,
-    paces: &'a Paces,
+    latencies: &'a DiskLatencies,
     effects: &'a mut Vec<Effect>,
 }
 
@@ -62,12 +62,12 @@ impl Partition {
     ///
     /// # Panics
     /// If an invariant is broken: a bug here, or a caller that violates its duties.
-    pub fn step(&mut self, event: Event, now: Time, paces: &Paces, effects: &mut Vec<Effect>) {
+    pub fn step(&mut self, event: Event, now: Time, latencies: &DiskLatencies, effects: &mut Vec<Effect>) {
         let offsets = *self.log.offsets();
         let role = self.role();
         let generation = self.log.position().generation;
         let is_reopened = matches!(event, Event::LogReopened(_));
-        self.dispatch(event, &mut Step { now, paces, effects });
+        self.dispatch(event, &mut Step { now, latencies, effects });
         let after = *self.log.offsets();
         after.check();
         if self.log.position().generation == generation {
@@ -220,7 +220,7 @@ impl Partition {
             append_status: self.append_status,
             proposals: &mut self.proposals,
             now: step.now,
-            paces: step.paces,
+            latencies: step.latencies,
             effects: step.effects,
         };
         act(&mut ctx, &mut self.role);

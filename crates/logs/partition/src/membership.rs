@@ -67,7 +67,7 @@ impl Leader {
         !remote.is_suspended()
             && !remote.stall.has_stalled(ctx.now)
             && (is_caught_up(ctx.settings.lag_time_max)
-                || (!ctx.paces.disks.is_empty() && is_caught_up(self.stall_limit(ctx, node))))
+                || (!ctx.latencies.disks.is_empty() && is_caught_up(self.stall_limit(ctx, node))))
     }
 
     fn cannot_lead(&self, ctx: &Context) -> bool {

@@ -10,11 +10,11 @@ use vltava_model::seeded::{SeededBug, seeded};
 
 use crate::Time;
 use crate::event::{AppendStatus, Durability, ReplicaIdentity, RequestToken, StreamNumber};
-use crate::pace::Paces;
+use crate::latency::DiskLatencies;
 use crate::stall_detector::StallDetector;
 
 /// For this long after a stall has ended, the leader may not know its cause yet.
-const REPORT_DELAY: Duration = Duration::from_secs(1);
+pub(crate) const REPORT_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum LatestStall {
@@ -81,9 +81,19 @@ impl RemoteReplica {
     }
 
     /// Checks a follower that is overdue. Without a subscription, the progress of its disk does nothing for this partition.
-    pub(crate) fn check_stall(&mut self, paces: &Paces, durability: Durability, limit: Duration, now: Time) {
+    pub(crate) fn check_stall(
+        &mut self,
+        latencies: &DiskLatencies,
+        durability: Durability,
+        limit: Duration,
+        now: Time,
+    ) {
         let subscribed = self.identity().filter(|_| self.subscription().is_some());
-        self.stall.check(subscribed.and_then(|it| paces.progressed_at(it.directory, durability)), limit, now);
+        self.stall.check(
+            subscribed.and_then(|it| latencies.progressed_at(it.directory, durability)),
+            limit,
+            now,
+        );
         if self.stall.has_stalled(now) {
             self.latest_stall = LatestStall::Lasting;
         }

@@ -1,7 +1,9 @@
 //! Makes a process's disks behave like a cloud volume, if `VLTAVA_CLOUD_DISK` is set: an fsync takes at least 2 ms,
 //! fsyncs overlap, and at most 3,000 start per second. The real fsync still runs.
+//!
+//! `VLTAVA_FSYNC_DELAY` names a file. While it exists, each fsync first waits for as many milliseconds as it says.
 
-use std::ffi::c_void;
+use std::ffi::{OsString, c_void};
 use std::os::fd::BorrowedFd;
 use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -15,11 +17,16 @@ const INTERVAL: Duration = Duration::from_nanos(1_000_000_000 / 3_000);
 static NEXT_START: LazyLock<Option<Mutex<Instant>>> =
     LazyLock::new(|| std::env::var_os("VLTAVA_CLOUD_DISK").map(|_| Mutex::new(Instant::now())));
 
+static DELAY_FILE: LazyLock<Option<OsString>> = LazyLock::new(|| std::env::var_os("VLTAVA_FSYNC_DELAY"));
+
 unsafe extern "C" {
     fn __errno_location() -> *mut i32;
 }
 
 fn flush(real: impl FnOnce() -> rustix::io::Result<()>) -> i32 {
+    if let Some(ms) = DELAY_FILE.as_ref().and_then(|file| std::fs::read_to_string(file).ok()?.parse().ok()) {
+        std::thread::sleep(Duration::from_millis(ms));
+    }
     let done_at = NEXT_START.as_ref().map(|next| {
         let mut next = next.lock().unwrap_or_else(PoisonError::into_inner);
         let start = Instant::now().max(*next);

@@ -320,7 +320,7 @@ impl Replica {
     /// Steps the state machine and runs its effects.
     pub fn step(&mut self, turn: &mut Turn<'_>, event: Event, payload: Payload) {
         let mut effects = turn.take_effects();
-        self.machine.step(event, turn.now, &turn.resources.paces, &mut effects);
+        self.machine.step(event, turn.now, &turn.resources.latencies, &mut effects);
         self.run_effects(turn, effects, payload);
     }
 

@@ -118,7 +118,7 @@ impl Replica {
         let Produce { batch, reply, .. } = request;
         let is_duplicate = appended_at.is_some();
         let before = effects.len();
-        self.machine.step(event, turn.now, &turn.resources.paces, effects);
+        self.machine.step(event, turn.now, &turn.resources.latencies, effects);
         if let Some(Effect::Append { base_offset, leader_epoch, .. }) = effects.get(before) {
             assert!(!is_duplicate, "a duplicate is not appended again");
             let follows =

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use vltava_commitlog::durability::CommitClaim;
 use vltava_model::{DirectoryId, ErrorCode, Offset, TopicPartition};
-use vltava_partition::{Event, Paces, Time};
+use vltava_partition::{DiskLatencies, Event, Time};
 use vltava_threads::Notifier;
 use vltava_threads::queue::{self, Disconnected, Receiver};
 
@@ -33,8 +33,8 @@ const TICK: Duration = Duration::from_millis(200);
 /// The longest time between ticks when no partition has a timer, so that an idle node sleeps.
 const TICK_IDLE: Duration = Duration::from_secs(5);
 
-/// How old the paces of the disks may be. A suspected stall is confirmed only after a longer time.
-const PACES_INTERVAL: Duration = Duration::from_millis(150);
+/// How old the latencies of the disks may be. A suspected stall is confirmed only after a longer time.
+const LATENCIES_INTERVAL: Duration = Duration::from_millis(150);
 
 /// The most commands in one turn, so that journals and peers get their changes promptly.
 const TURN_COMMANDS_MAX: usize = 64;
@@ -95,8 +95,8 @@ impl Worker {
         let (done, completions) = queue::unbounded(&notifier);
         let resources = TurnResources {
             origin,
-            paces: Paces::default(),
-            paces_expire_at: Time::new(Duration::ZERO),
+            latencies: DiskLatencies::default(),
+            latencies_expire_at: Time::new(Duration::ZERO),
             tokens: 0,
             effects: Vec::new(),
             acks: Vec::new(),
@@ -242,9 +242,9 @@ impl Worker {
     /// Splits the worker into its replicas and the resources that they use.
     fn parts(&mut self) -> (&mut HashMap<TopicPartition, Replica>, Turn<'_>) {
         let now = Time::new(self.resources.origin.elapsed());
-        if now >= self.resources.paces_expire_at {
-            self.resources.paces = self.state.paces(self.resources.origin);
-            self.resources.paces_expire_at = now.after(PACES_INTERVAL);
+        if now >= self.resources.latencies_expire_at {
+            self.resources.latencies = self.state.latencies(self.resources.origin);
+            self.resources.latencies_expire_at = now.after(LATENCIES_INTERVAL);
         }
         let turn = Turn {
             state: &self.state,

@@ -22,8 +22,9 @@ use super::send_window::SendWindow;
 /// the streams of their connection.
 const SHORT_RESPONSE_BYTES: usize = 4 << 10;
 
-/// How often a [`StallHandler`] is called.
-const STALL_INTERVAL: Duration = Duration::from_secs(1);
+/// The intervals at which a [`StallHandler`] is called double within these limits.
+const STALL_INTERVAL_MIN: Duration = Duration::from_millis(250);
+const STALL_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// In the extensions of a response that holds memory. While the client does not read the response, it is called at
 /// intervals with the length of the stall. Waiting for a slow link is not a stall.
@@ -185,9 +186,8 @@ impl ResponseStream<'_> {
         let Some(handler) = &self.stall_handler else { return wait_for_capacity(&mut self.stream).await };
         let began = Instant::now();
         loop {
-            if let Ok(result) =
-                tokio::time::timeout(STALL_INTERVAL, wait_for_capacity(&mut self.stream)).await
-            {
+            let interval = began.elapsed().clamp(STALL_INTERVAL_MIN, STALL_INTERVAL_MAX);
+            if let Ok(result) = tokio::time::timeout(interval, wait_for_capacity(&mut self.stream)).await {
                 return result;
             }
             if (handler.0)(began.elapsed()) == StallVerdict::Reset {

@@ -189,6 +189,19 @@ mod tests {
         assert_eq!(indexes(&assigned[0], 1), [0, 1, 2, 3]);
     }
 
+    /// It would take minutes if each topic cost time for each of its subscribers.
+    #[test]
+    fn uniform_handles_many_topics_with_many_subscribers() {
+        const MEMBERS: usize = 5_000;
+        const TOPICS: usize = 20_000;
+        let mut spec = spec(MEMBERS, &vec![(1, &[][..]); TOPICS]);
+        spec.subscriber_sets = vec![Vec::from_iter(0..MEMBERS), Vec::from_iter(1..MEMBERS)];
+        spec.topics.iter_mut().enumerate().for_each(|(at, topic)| topic.subscriber_set = at % 2);
+        let began = std::time::Instant::now();
+        assert_eq!(counts(&Assignor::Uniform.assign(&spec)), [TOPICS / MEMBERS; MEMBERS]);
+        assert!(began.elapsed().as_secs() < 20, "{:?}", began.elapsed());
+    }
+
     #[test]
     fn range_assigns_contiguous_ranges_and_copartitions_topics() {
         let mut spec = spec(2, &[(5, &[0, 1]), (5, &[0, 1]), (1, &[1])]);

@@ -13,9 +13,10 @@ pub(super) fn assign(spec: &AssignmentSpec) -> Vec<Partitions> {
     if spec.subscriber_sets.iter().all(|subscribers| subscribers.len() == spec.members.len()) {
         builder.assign_homogeneous();
     } else {
-        builder.assign_unowned();
+        let pools = pools(spec);
+        builder.assign_unowned(&pools);
         for _ in 0..MAX_BALANCE_PASSES {
-            if !builder.balance() {
+            if !builder.balance(&pools) {
                 break;
             }
         }
@@ -26,19 +27,37 @@ pub(super) fn assign(spec: &AssignmentSpec) -> Vec<Partitions> {
     builder.into_partitions()
 }
 
+/// The partitions of all topics that have the same subscribers. The work for each subscriber is done once for a pool, because
+/// thousands of topics can have thousands of subscribers.
+struct Pool<'a> {
+    subscribers: &'a [usize],
+    /// The indexes of each topic and partition.
+    places: Vec<(usize, usize)>,
+}
+
+/// Pools with few subscribers come first, since they leave the least choice.
+fn pools(spec: &AssignmentSpec) -> Vec<Pool<'_>> {
+    let mut pools = Vec::from_iter(
+        spec.subscriber_sets.iter().map(|subscribers| Pool { subscribers, places: Vec::new() }),
+    );
+    for (at, topic) in spec.topics.iter().enumerate() {
+        pools[topic.subscriber_set]
+            .places
+            .extend((0..topic.partitions as usize).map(|partition| (at, partition)));
+    }
+    pools.retain(|pool| !pool.places.is_empty());
+    pools.sort_by_key(|pool| pool.subscribers.len());
+    pools
+}
+
 impl AssignmentBuilder<'_> {
     /// Exchanges partitions among the topics that have the same subscribers.
     fn improve_locality(&mut self) {
         let spec = self.spec;
         let previous = Self::from_previous(spec).owners;
-        let mut pools: BTreeMap<usize, Vec<(usize, usize)>> = BTreeMap::new();
-        for (at, topic) in spec.topics.iter().enumerate() {
-            let places = (0..topic.partitions as usize).map(|partition| (at, partition));
-            pools.entry(topic.subscriber_set).or_default().extend(places);
-        }
         let is_homogeneous = matches!(&spec.subscriber_sets[..], [all] if all.len() == spec.members.len());
         let balance = if is_homogeneous { Balance::Even } else { Balance::Fixed };
-        for (set, places) in pools {
+        for Pool { subscribers, places } in pools(spec) {
             let units = places.iter().map(|&(topic, partition)| {
                 Some(Unit {
                     owner: self.owners[topic][partition]?,
@@ -52,7 +71,7 @@ impl AssignmentBuilder<'_> {
                 })
             });
             let Some(mut units) = units.collect::<Option<Vec<_>>>() else { continue };
-            locality::improve(&mut units, &spec.subscriber_sets[set], &spec.member_racks, balance);
+            locality::improve(&mut units, subscribers, &spec.member_racks, balance);
             for (place, unit) in places.into_iter().zip(units) {
                 self.set_owner(place, unit.owner);
             }
@@ -103,16 +122,12 @@ impl AssignmentBuilder<'_> {
         }
     }
 
-    /// Assigns each unowned partition to the subscriber with the fewest partitions. Topics with few
-    /// subscribers come first, since they leave the least choice.
-    fn assign_unowned(&mut self) {
-        let mut order: Vec<usize> = (0..self.owners.len()).collect();
-        order.sort_by_key(|topic| self.spec.subscribers(*topic).len());
-        for topic in order {
-            let subscribers = self.spec.subscribers(topic).iter();
+    /// Assigns each unowned partition to the subscriber with the fewest partitions.
+    fn assign_unowned(&mut self, pools: &[Pool<'_>]) {
+        for pool in pools {
             let mut subscribers: BTreeSet<(usize, usize)> =
-                subscribers.map(|member| (self.loads[*member], *member)).collect();
-            for partition in 0..self.owners[topic].len() {
+                pool.subscribers.iter().map(|member| (self.loads[*member], *member)).collect();
+            for &(topic, partition) in &pool.places {
                 if self.owners[topic][partition].is_none()
                     && let Some((load, member)) = subscribers.pop_first()
                 {
@@ -123,32 +138,31 @@ impl AssignmentBuilder<'_> {
         }
     }
 
-    /// Moves partitions of each topic from its most loaded members to its least loaded ones. Returns whether
+    /// Moves partitions of each pool from its most loaded members to its least loaded ones. Returns whether
     /// anything moved.
-    fn balance(&mut self) -> bool {
+    fn balance(&mut self, pools: &[Pool<'_>]) -> bool {
         let mut has_moved = false;
-        for topic in 0..self.owners.len() {
-            let mut of_topic: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
-            for (partition, owner) in self.owners[topic].iter().enumerate() {
-                if let Some(owner) = owner {
-                    of_topic.entry(*owner).or_default().push(partition);
+        for pool in pools {
+            let mut owned: BTreeMap<usize, Vec<(usize, usize)>> = BTreeMap::new();
+            for &(topic, partition) in &pool.places {
+                if let Some(owner) = self.owners[topic][partition] {
+                    owned.entry(owner).or_default().push((topic, partition));
                 }
             }
             let with_load = |member: &usize| (self.loads[*member], *member);
-            let mut donors: BTreeSet<(usize, usize)> = of_topic.keys().map(with_load).collect();
-            let mut receivers: BTreeSet<(usize, usize)> =
-                self.spec.subscribers(topic).iter().map(with_load).collect();
+            let mut donors: BTreeSet<(usize, usize)> = owned.keys().map(with_load).collect();
+            let mut receivers: BTreeSet<(usize, usize)> = pool.subscribers.iter().map(with_load).collect();
             while let (Some((most, donor)), Some((least, receiver))) =
                 (donors.last().copied(), receivers.first().copied())
                 && most > least + 1
             {
-                let Some(partition) = of_topic.get_mut(&donor).and_then(Vec::pop) else {
-                    // It has no partition of this topic left.
+                let Some(place) = owned.get_mut(&donor).and_then(Vec::pop) else {
+                    // It has no partition of this pool left.
                     donors.remove(&(most, donor));
                     continue;
                 };
-                self.set_owner((topic, partition), receiver);
-                of_topic.entry(receiver).or_default().push(partition);
+                self.set_owner(place, receiver);
+                owned.entry(receiver).or_default().push(place);
                 has_moved = true;
                 for (member, before, after) in [(donor, most, most - 1), (receiver, least, least + 1)] {
                     receivers.remove(&(before, member));

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use vltava_model::DiskPace;
+use vltava_model::DiskLatency;
 
 /// For how long a commit counts.
-pub const PACE_PERIOD: Duration = Duration::from_secs(5);
+pub const LATENCY_PERIOD: Duration = Duration::from_secs(5);
 
 const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
 
@@ -14,8 +14,8 @@ const SAMPLE_PERIOD: Duration = Duration::from_secs(1);
 const SAMPLES_MIN: usize = 3;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, Debug)]
-pub struct JournalPace {
-    pub disk: DiskPace,
+pub struct JournalLatency {
+    pub disk: DiskLatency,
     /// How long the oldest entry of the commit in progress has been waiting; `None` if the journal is idle.
     pub waiting: Option<Duration>,
     /// The end of the last commit.
@@ -34,11 +34,11 @@ pub(super) struct CommitTimes {
 #[derive(Debug)]
 struct Sample {
     began: Instant,
-    pace: DiskPace,
+    latency: DiskLatency,
 }
 
-fn combined(one: DiskPace, other: DiskPace) -> DiskPace {
-    DiskPace { shortest: one.shortest.min(other.shortest), longest: one.longest.max(other.longest) }
+fn combined(one: DiskLatency, other: DiskLatency) -> DiskLatency {
+    DiskLatency { shortest: one.shortest.min(other.shortest), longest: one.longest.max(other.longest) }
 }
 
 impl CommitTimes {
@@ -48,31 +48,33 @@ impl CommitTimes {
     }
 
     pub fn end(&mut self, began: Instant, now: Instant) {
-        let pace =
-            DiskPace { shortest: now - began, longest: now - self.waiting_since.take().unwrap_or(began) };
+        let latency =
+            DiskLatency { shortest: now - began, longest: now - self.waiting_since.take().unwrap_or(began) };
         self.committed_at = Some(now);
         match self.samples.back_mut() {
-            Some(sample) if now - sample.began < SAMPLE_PERIOD => sample.pace = combined(sample.pace, pace),
-            _ => self.samples.push_back(Sample { began: now, pace }),
+            Some(sample) if now - sample.began < SAMPLE_PERIOD => {
+                sample.latency = combined(sample.latency, latency)
+            }
+            _ => self.samples.push_back(Sample { began: now, latency }),
         }
         self.expire(now);
     }
 
     fn expire(&mut self, now: Instant) {
         while self.samples.len() > SAMPLES_MIN
-            && self.samples.pop_front_if(|it| now - it.began > PACE_PERIOD).is_some()
+            && self.samples.pop_front_if(|it| now - it.began > LATENCY_PERIOD).is_some()
         {}
     }
 
-    pub fn pace(&mut self, now: Instant) -> JournalPace {
+    pub fn latency(&mut self, now: Instant) -> JournalLatency {
         self.expire(now);
-        let ended = self.samples.iter().map(|sample| sample.pace).reduce(combined).unwrap_or_default();
+        let ended = self.samples.iter().map(|sample| sample.latency).reduce(combined).unwrap_or_default();
         let waiting = self.waiting_since.map(|since| now - since);
-        let disk = DiskPace {
+        let disk = DiskLatency {
             shortest: if self.samples.len() < SAMPLES_MIN { Duration::ZERO } else { ended.shortest },
             longest: ended.longest.max(waiting.unwrap_or_default()),
         };
-        JournalPace { disk, waiting, committed_at: self.committed_at }
+        JournalLatency { disk, waiting, committed_at: self.committed_at }
     }
 }
 
@@ -87,10 +89,10 @@ mod tests {
         let mut times = CommitTimes::default();
         let mut commit = |began, ended| {
             times.begin(origin + ms(began));
-            let waiting = times.pace(origin + ms(ended)).disk.longest;
+            let waiting = times.latency(origin + ms(ended)).disk.longest;
             assert!(waiting >= ms(ended - began), "a wait counts before it ends");
             times.end(origin + ms(began), origin + ms(ended));
-            let DiskPace { shortest, longest } = times.pace(origin + ms(ended)).disk;
+            let DiskLatency { shortest, longest } = times.latency(origin + ms(ended)).disk;
             (shortest.as_millis(), longest.as_millis())
         };
         assert_eq!(commit(0, 2), (0, 2));

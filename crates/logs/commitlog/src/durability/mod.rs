@@ -73,7 +73,7 @@ use shared::{
 use vltava_storage::{Storage, StorageFile};
 
 pub use claim::CommitClaim;
-pub use commit_times::{JournalPace, PACE_PERIOD};
+pub use commit_times::{JournalLatency, LATENCY_PERIOD};
 pub use durable_end::DurableEnd;
 pub use entry::{EntryBody, JournalEntry, RecoveredBody, RecoveredFrame};
 pub use error::{CompletionCallback, JournalError, RecoverError, RefusedSubmission, SubmitError};
@@ -298,11 +298,11 @@ impl Journal {
         self.shared.metrics.snapshot()
     }
 
-    pub fn pace(&self) -> JournalPace {
-        lock(&self.shared.commit_times).pace(Instant::now())
+    pub fn latency(&self) -> JournalLatency {
+        lock(&self.shared.commit_times).latency(Instant::now())
     }
 
-    /// Commits an empty group, so that [`Self::pace`] is current although nothing is written.
+    /// Commits an empty group, so that [`Self::latency`] is current although nothing is written.
     pub fn probe(&self) {
         // A full queue needs no probe, and a failure has been reported to the observer.
         let _ = self.submit(Vec::new(), Box::new(|_| ()));

@@ -3,9 +3,9 @@
 mod following;
 mod handover;
 mod isr;
+mod latencies;
 mod leading;
 mod leaving_replicas;
-mod paces;
 mod racks;
 mod stalls;
 mod stored_watermark;
@@ -65,7 +65,7 @@ fn assigned(state: PartitionState) -> Event {
 struct Harness {
     machine: Partition,
     now: Duration,
-    paces: Paces,
+    latencies: DiskLatencies,
     tokens: u64,
     /// Where the log's first batch begins, if not at its start.
     first_batch: Option<Offset>,
@@ -95,7 +95,7 @@ impl Harness {
         Self {
             machine,
             now: Duration::from_secs(100),
-            paces: Paces::default(),
+            latencies: DiskLatencies::default(),
             tokens: 0,
             first_batch: None,
             stream: StreamNumber::default(),
@@ -104,7 +104,7 @@ impl Harness {
 
     fn step(&mut self, event: Event) -> Vec<Effect> {
         let mut effects = Vec::new();
-        self.machine.step(event, Time::new(self.now), &self.paces, &mut effects);
+        self.machine.step(event, Time::new(self.now), &self.latencies, &mut effects);
         effects
     }
 

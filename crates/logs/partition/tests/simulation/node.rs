@@ -187,7 +187,7 @@ impl World {
         let committed = self.oracle.committed_end();
         let machine = self.node(id).machine.as_mut().expect("just seen");
         let mut effects = Vec::new();
-        machine.step(event, now, &vltava_partition::Paces::default(), &mut effects);
+        machine.step(event, now, &vltava_partition::DiskLatencies::default(), &mut effects);
         if self.is_tracing {
             for effect in &effects {
                 eprintln!("          {id}: {effect:?}");

@@ -4,25 +4,22 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use vltava_model::{DirectoryId, DiskPace, NodeId};
+use vltava_model::{DirectoryId, DiskLatency, FAR_SLOWER, NodeId};
 
 use crate::Time;
 use crate::context::Context;
 use crate::event::Durability;
 use crate::leader::Leader;
-
-/// An equally slow disk may take several times as long for a record: it can wait for a commit in progress, a segment's
-/// fsync and space in the journal.
-pub const FAR_SLOWER: u32 = 8;
+use crate::remote::REPORT_DELAY;
 
 /// It is smaller than [`FAR_SLOWER`], so that a replica near that limit does not leave and return again and again.
 const STILL_SLOWER: u32 = 4;
 
 /// What a broker knows about the disks of the cluster, its own included.
 #[derive(Clone, Default, Debug)]
-pub struct Paces {
+pub struct DiskLatencies {
     /// Empty while no disk has delays.
-    pub disks: BTreeMap<DirectoryId, DiskPace>,
+    pub disks: BTreeMap<DirectoryId, DiskLatency>,
     pub progress: BTreeMap<DirectoryId, DiskProgress>,
 }
 
@@ -33,7 +30,7 @@ pub struct DiskProgress {
     pub synced_at: Option<Time>,
 }
 
-impl Paces {
+impl DiskLatencies {
     pub(crate) fn progressed_at(&self, directory: DirectoryId, durability: Durability) -> Option<Time> {
         let progress = self.progress.get(&directory)?;
         match durability {
@@ -44,55 +41,60 @@ impl Paces {
 }
 
 impl Leader {
-    /// `None` before a follower has subscribed, and for a broker or controller that passes on no paces.
-    fn known_pace(&self, ctx: &Context, node: NodeId) -> Option<DiskPace> {
+    /// `None` before a follower has subscribed, and for a broker or controller that passes on no latencies.
+    fn known_latency(&self, ctx: &Context, node: NodeId) -> Option<DiskLatency> {
         let identity = self.remotes.get(&node).map_or(Some(ctx.local), |remote| remote.identity());
-        ctx.paces.disks.get(&identity?.directory).copied()
+        ctx.latencies.disks.get(&identity?.directory).copied()
     }
 
-    fn pace(&self, ctx: &Context, node: NodeId) -> DiskPace {
-        self.known_pace(ctx, node).unwrap_or_default()
+    fn latency(&self, ctx: &Context, node: NodeId) -> DiskLatency {
+        self.known_latency(ctx, node).unwrap_or_default()
     }
 
     /// For how long a replica may make no progress. Its peers are those without which its removal would gain nothing: the
     /// fastest others that make up the minimum ISR.
     pub(crate) fn stall_limit(&self, ctx: &Context, node: NodeId) -> Duration {
-        if ctx.paces.disks.is_empty() {
+        if ctx.latencies.disks.is_empty() {
             return ctx.settings.stall_time_max;
         }
         let others = self.isr.committed().iter().filter(|member| **member != node);
-        let mut waits: Vec<_> = others.map(|member| self.pace(ctx, *member).longest).collect();
+        let mut waits: Vec<_> = others.map(|member| self.latency(ctx, *member).longest).collect();
         waits.sort_unstable();
         let of_peers = waits.into_iter().take(ctx.min_insync().replicas).next_back().unwrap_or_default();
-        ctx.settings.stall_time_max.max(FAR_SLOWER * of_peers.max(self.pace(ctx, node).shortest))
+        ctx.settings.stall_time_max.max(FAR_SLOWER * of_peers.max(self.latency(ctx, node).shortest))
     }
 
     /// Whether a member's disk is lastingly far slower than those of enough other members.
     pub(crate) fn is_far_slower(&self, ctx: &Context, node: NodeId) -> bool {
-        let shortest = self.pace(ctx, node).shortest;
-        shortest >= DiskPace::SLOW
+        let shortest = self.latency(ctx, node).shortest;
+        shortest >= DiskLatency::SLOW
             && self.can_spare_with_rack(ctx, node, &|member| {
-                self.known_pace(ctx, member).is_some_and(|other| FAR_SLOWER * other.longest <= shortest)
+                self.known_latency(ctx, member).is_some_and(|other| FAR_SLOWER * other.longest <= shortest)
             })
     }
 
     /// Whether a follower would probably have to leave again if it joined now, and the ISR does not need it.
     pub(crate) fn is_held_back(&self, ctx: &Context, node: NodeId) -> bool {
-        let pace = self.pace(ctx, node);
-        // The report of its delay may still be on its way.
-        let has_just_resumed = self.remotes.get(&node).is_some_and(|remote| remote.has_just_resumed(ctx.now));
+        let latency = self.latency(ctx, node);
+        // The report of its stall may still be on its way, or that of the lasting slowness for which it has just stepped down.
+        // The latter waits for two heartbeats, because the controller passes on only the first delay at once.
+        let is_report_due = self.remotes.get(&node).is_some_and(|remote| remote.has_just_resumed(ctx.now))
+            || (latency.has_delays() && ctx.now.since(self.began_at) < 2 * REPORT_DELAY);
         // Short delays never make a member leave, so they must not keep it out either.
-        let may_stall = 2 * pace.longest >= ctx.settings.stall_time_max;
+        let may_stall = 2 * latency.longest >= ctx.settings.stall_time_max;
         let is_faster = |member| {
             // A new leader waits for a member's subscription, which tells it the member's disk.
             let is_awaited = self.remotes.get(&member).is_some_and(|remote| remote.identity().is_none());
-            has_just_resumed
-                || self.known_pace(ctx, member).or(is_awaited.then(DiskPace::default)).is_some_and(|other| {
-                    (may_stall && STILL_SLOWER * other.longest <= pace.longest)
-                        || (pace.shortest >= DiskPace::SLOW && STILL_SLOWER * other.shortest <= pace.shortest)
-                })
+            is_report_due
+                || self.known_latency(ctx, member).or(is_awaited.then(DiskLatency::default)).is_some_and(
+                    |other| {
+                        (may_stall && STILL_SLOWER * other.longest <= latency.longest)
+                            || (latency.shortest >= DiskLatency::SLOW
+                                && STILL_SLOWER * other.shortest <= latency.shortest)
+                    },
+                )
         };
-        (has_just_resumed || pace.has_delays()) && self.can_spare_with_rack(ctx, node, &is_faster)
+        (is_report_due || latency.has_delays()) && self.can_spare_with_rack(ctx, node, &is_faster)
     }
 
     fn can_spare_with_rack(&self, ctx: &Context, node: NodeId, is_better: &dyn Fn(NodeId) -> bool) -> bool {

@@ -1,6 +1,6 @@
 //! Replicas that are slow, but have not failed.
 
-use vltava_model::DiskPace;
+use vltava_model::DiskLatency;
 
 use super::*;
 
@@ -23,12 +23,12 @@ fn leader(change: impl FnOnce(&mut PartitionSettings)) -> Harness {
 }
 
 /// The shortest commit and the longest wait of each node, in milliseconds.
-fn set_paces(harness: &mut Harness, paces: [(u64, u64); 3]) {
-    let pace = |(shortest, longest)| DiskPace {
+fn set_latencies(harness: &mut Harness, latencies: [(u64, u64); 3]) {
+    let latency = |(shortest, longest)| DiskLatency {
         shortest: Duration::from_millis(shortest),
         longest: Duration::from_millis(longest),
     };
-    harness.paces.disks = (1..).map(DirectoryId::new).zip(paces.map(pace)).collect();
+    harness.latencies.disks = (1..).map(DirectoryId::new).zip(latencies.map(latency)).collect();
 }
 
 /// The first ISR that is proposed while only the timers fire.
@@ -47,19 +47,19 @@ fn proposed_within(harness: &mut Harness, span: Duration) -> Option<Vec<u32>> {
 #[test]
 fn nobody_leaves_while_all_disks_are_slow_but_the_last_one_does_once_the_others_recover() {
     let mut harness = leader(|_| ());
-    set_paces(&mut harness, [(1, 5_000); 3]);
+    set_latencies(&mut harness, [(1, 5_000); 3]);
     assert_eq!(proposed_within(&mut harness, 20 * SECOND), None);
     harness.sync();
     harness.progress(2, 5, 11);
     assert_eq!(proposed_within(&mut harness, SECOND), None);
-    set_paces(&mut harness, [(1, 2), (1, 2), (1, 21_000)]);
+    set_latencies(&mut harness, [(1, 2), (1, 2), (1, 21_000)]);
     assert_eq!(proposed_within(&mut harness, SECOND), Some(vec![1, 2]));
 }
 
 #[test]
 fn a_hung_disk_beside_healthy_ones_is_noticed_after_the_configured_time() {
     let mut harness = leader(|_| ());
-    set_paces(&mut harness, [(1, 2), (1, 2), (1, 2_000)]);
+    set_latencies(&mut harness, [(1, 2), (1, 2), (1, 2_000)]);
     harness.sync();
     harness.progress(2, 5, 11);
     assert_eq!(proposed_within(&mut harness, 2 * SECOND), None);
@@ -73,7 +73,7 @@ fn progress_of_another_partition_counts_only_while_the_follower_is_subscribed() 
     harness.progress(2, 5, 11);
     let other_progress = |harness: &mut Harness| {
         let synced_at = Some(Time::new(harness.now));
-        harness.paces.progress.insert(DirectoryId::new(3), DiskProgress { synced_at, appended_at: None });
+        harness.latencies.progress.insert(DirectoryId::new(3), DiskProgress { synced_at, appended_at: None });
         proposed_within(harness, SECOND)
     };
     for _ in 0..6 {
@@ -86,16 +86,16 @@ fn progress_of_another_partition_counts_only_while_the_follower_is_subscribed() 
 #[test]
 fn a_stalled_leader_steps_down_only_for_a_replica_that_has_more() {
     let mut harness = leader(|_| ());
-    set_paces(&mut harness, [(1, 5_000), (0, 0), (0, 0)]);
+    set_latencies(&mut harness, [(1, 5_000), (0, 0), (0, 0)]);
     assert_eq!(proposed_within(&mut harness, 5 * SECOND), None);
     assert_eq!(proposed(&harness.progress(2, 5, 11)).map(|(_, isr)| isr), Some(vec![2, 3]));
 }
 
 #[test]
 fn a_far_slower_replica_leaves_only_if_the_isr_and_its_rack_can_spare_it() {
-    let isr = |paces, change: fn(&mut PartitionSettings)| {
+    let isr = |latencies, change: fn(&mut PartitionSettings)| {
         let mut harness = leader(change);
-        set_paces(&mut harness, paces);
+        set_latencies(&mut harness, latencies);
         proposed_within(&mut harness, SECOND)
     };
     let (fast, slow) = ((1, 10), (400, 800));
@@ -117,7 +117,7 @@ fn a_far_slower_replica_leaves_only_if_the_isr_and_its_rack_can_spare_it() {
 fn a_slow_follower_returns_when_it_has_recovered_or_is_needed() {
     for is_needed in [false, true] {
         let mut harness = leader(|_| ());
-        set_paces(&mut harness, [(1, 2), (1, 2), (1, 3_000)]);
+        set_latencies(&mut harness, [(1, 2), (1, 2), (1, 3_000)]);
         harness.step(assigned(state(Some(1), 5, 2, &[1, 2])));
         harness.sync();
         harness.progress(2, 5, 11);
@@ -127,17 +127,17 @@ fn a_slow_follower_returns_when_it_has_recovered_or_is_needed() {
             let effects = harness.step(assigned(state(Some(1), 5, 3, &[1])));
             assert!(proposed(&effects).is_some_and(|(_, isr)| isr.contains(&3)));
         } else {
-            harness.paces.disks.clear();
+            harness.latencies.disks.clear();
             assert_eq!(proposed_within(&mut harness, SECOND), Some(vec![1, 2, 3]));
         }
     }
 }
 
 #[test]
-fn a_disk_whose_pace_is_unknown_is_not_a_faster_one() {
+fn a_disk_whose_latency_is_unknown_is_not_a_faster_one() {
     let mut harness = leader(|_| ());
-    set_paces(&mut harness, [(400, 800); 3]);
-    harness.paces.disks.retain(|directory, _| *directory == DirectoryId::new(1));
+    set_latencies(&mut harness, [(400, 800); 3]);
+    harness.latencies.disks.retain(|directory, _| *directory == DirectoryId::new(1));
     assert_eq!(proposed_within(&mut harness, SECOND), None);
 }
 
@@ -146,7 +146,7 @@ fn a_slow_and_a_drained_follower_do_not_count_on_each_other() {
     let settings =
         PartitionSettings { leaving: vec![node(2)], ..PartitionSettings::new(2, LAG, Durability::Synced) };
     let mut harness = Harness::with(10, &[(3, 0)], settings);
-    set_paces(&mut harness, [(1, 10), (1, 10), (400, 800)]);
+    set_latencies(&mut harness, [(1, 10), (1, 10), (400, 800)]);
     harness.step(assigned(state(Some(1), 5, 1, &[1, 3])));
     for id in [2, 3] {
         harness.subscribe(replica(id), 5, 10, Some(3));
@@ -156,20 +156,26 @@ fn a_slow_and_a_drained_follower_do_not_count_on_each_other() {
 }
 
 #[test]
-fn short_delays_do_not_keep_a_follower_out() {
-    let mut harness = leader(|_| ());
-    set_paces(&mut harness, [(1, 2), (1, 2), (1, 500)]);
-    let effects = harness.step(assigned(state(Some(1), 5, 2, &[1, 2])));
-    assert_eq!(proposed(&effects).map(|(_, isr)| isr), Some(vec![1, 2, 3]));
+fn short_delays_keep_a_follower_out_only_while_the_leader_is_new() {
+    let mut harness = Harness::with(10, &[(3, 0)], PartitionSettings::new(2, LAG, Durability::Synced));
+    set_latencies(&mut harness, [(1, 2), (1, 2), (1, 500)]);
+    harness.step(assigned(state(Some(1), 5, 1, &[1, 2])));
+    for id in [2, 3] {
+        harness.subscribe(replica(id), 5, 10, Some(3));
+        harness.progress(id, 5, 10);
+    }
+    let delay = 2 * crate::remote::REPORT_DELAY;
+    assert_eq!(proposed_within(&mut harness, delay / 2), None);
+    assert_eq!(proposed_within(&mut harness, delay + SECOND), Some(vec![1, 2, 3]));
 }
 
 #[test]
 fn a_new_leader_does_not_readmit_a_slow_follower_that_subscribes_first() {
     let mut harness = Harness::with(10, &[(3, 0)], PartitionSettings::new(2, LAG, Durability::Synced));
-    set_paces(&mut harness, [(1, 10), (1, 10), (400, 800)]);
+    set_latencies(&mut harness, [(1, 10), (1, 10), (400, 800)]);
     harness.step(assigned(state(Some(1), 5, 1, &[1, 2])));
     harness.subscribe(replica(3), 5, 10, Some(3));
     harness.progress(3, 5, 10);
-    harness.paces.disks.clear();
+    harness.latencies.disks.clear();
     assert_eq!(proposed_within(&mut harness, SECOND), Some(vec![1, 2, 3]), "nothing was proposed before");
 }

@@ -6,24 +6,24 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use vltava_model::locking::MutexExt;
-use vltava_model::{DiskPace, NodeId};
-use vltava_proto::v1::{self, BrokerPace};
+use vltava_model::{DiskLatency, NodeId};
+use vltava_proto::v1::{self, BrokerDisks};
 
 /// More than any broker has.
 const DISKS_MAX: usize = 256;
 
 #[derive(Debug, Default)]
-pub(crate) struct PaceExchange {
-    reports: Mutex<BTreeMap<NodeId, Vec<v1::DiskPace>>>,
+pub(crate) struct LatencyExchange {
+    reports: Mutex<BTreeMap<NodeId, Vec<v1::DiskLatency>>>,
     slowdowns: watch::Sender<()>,
 }
 
-fn has_slow_disk(disks: &[v1::DiskPace]) -> bool {
-    disks.iter().any(|disk| Duration::from_millis(disk.longest_ms) >= DiskPace::SLOW)
+fn has_slow_disk(disks: &[v1::DiskLatency]) -> bool {
+    disks.iter().any(|disk| Duration::from_millis(disk.longest_ms) >= DiskLatency::SLOW)
 }
 
-impl PaceExchange {
-    pub(crate) fn record(&self, broker: NodeId, disks: &[v1::DiskPace]) {
+impl LatencyExchange {
+    pub(crate) fn record(&self, broker: NodeId, disks: &[v1::DiskLatency]) {
         let before = self.reports.locked().insert(broker, disks.iter().take(DISKS_MAX).cloned().collect());
         if has_slow_disk(disks) && !before.is_some_and(|before| has_slow_disk(&before)) {
             self.slowdowns.send_replace(());
@@ -36,15 +36,15 @@ impl PaceExchange {
     }
 
     /// The brokers that have reported in this term and still have a session. Their disks are left out while none is slow.
-    pub(crate) fn to_proto(&self, has_session: impl Fn(NodeId) -> bool) -> Vec<BrokerPace> {
+    pub(crate) fn to_proto(&self, has_session: impl Fn(NodeId) -> bool) -> Vec<BrokerDisks> {
         let mut reports = self.reports.locked();
         reports.retain(|broker, _| has_session(*broker));
         let is_any_slow = reports.values().any(|disks| has_slow_disk(disks));
-        let pace = |(broker, disks): (&NodeId, &Vec<_>)| BrokerPace {
+        let latency = |(broker, disks): (&NodeId, &Vec<_>)| BrokerDisks {
             broker_id: broker.get(),
             disks: if is_any_slow { disks.clone() } else { Vec::new() },
         };
-        reports.iter().map(pace).collect()
+        reports.iter().map(latency).collect()
     }
 }
 
@@ -54,10 +54,11 @@ mod tests {
 
     #[test]
     fn disks_are_passed_on_only_while_one_is_slow() {
-        let exchange = PaceExchange::default();
+        let exchange = LatencyExchange::default();
         let mut slowdowns = exchange.slowdowns();
         let mut record = |broker, longest_ms| {
-            exchange.record(NodeId::new(broker), &[v1::DiskPace { longest_ms, ..v1::DiskPace::default() }]);
+            exchange
+                .record(NodeId::new(broker), &[v1::DiskLatency { longest_ms, ..v1::DiskLatency::default() }]);
             let is_news = slowdowns.borrow_and_update().has_changed();
             (is_news, exchange.to_proto(|_| true).iter().map(|it| it.disks.len()).collect::<Vec<_>>())
         };

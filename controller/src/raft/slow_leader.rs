@@ -8,18 +8,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use vltava_model::FAR_SLOWER;
 use vltava_model::locking::MutexExt;
 use vltava_threads::Pauses;
 
 use super::Raft;
 
-/// An equally slow disk may be a few writes behind.
-const FAR_SLOWER: u32 = 8;
-
 /// If the others elect nobody within this many election timeouts, the leader continues.
 const SILENCE_TIMEOUTS: u32 = 4;
 
-pub(crate) struct Handover {
+pub(crate) struct SlowLeader {
     /// The end of this voter's durable log.
     durable_end: Box<dyn Fn() -> u64 + Send + Sync>,
     pauses: Pauses,
@@ -52,7 +50,7 @@ impl Silence {
     }
 }
 
-impl Handover {
+impl SlowLeader {
     pub(crate) fn new(raft: &Raft, pauses: Pauses, election_timeout: Duration) -> Self {
         let progress = raft.watch_log_progress();
         let durable_end =
@@ -117,18 +115,18 @@ mod tests {
         let ms = Duration::from_millis;
         let durable_end = Arc::new(AtomicU64::new(0));
         let end = durable_end.clone();
-        let mut handover =
-            Handover::with(Box::new(move || end.load(Ordering::Relaxed)), Pauses::default(), ms(1_000));
-        handover.record_commit(0, ms(3_000));
-        assert!(timeout(ms(20_000), handover.until_due()).await.is_err(), "all disks are slow");
+        let mut slow_leader =
+            SlowLeader::with(Box::new(move || end.load(Ordering::Relaxed)), Pauses::default(), ms(1_000));
+        slow_leader.record_commit(0, ms(3_000));
+        assert!(timeout(ms(20_000), slow_leader.until_due()).await.is_err(), "all disks are slow");
         durable_end.store(1, Ordering::Relaxed);
-        assert!(timeout(ms(60_000), handover.until_due()).await.is_err(), "it has stored everything");
-        handover.record_commit(1, ms(5));
-        assert!(timeout(ms(999), handover.until_due()).await.is_err());
-        assert!(timeout(ms(2), handover.until_due()).await.is_ok());
-        let until = handover.begin(7);
-        assert!(handover.silence().is_kept_in(7) && !handover.silence().is_kept_in(8));
+        assert!(timeout(ms(60_000), slow_leader.until_due()).await.is_err(), "it has stored everything");
+        slow_leader.record_commit(1, ms(5));
+        assert!(timeout(ms(999), slow_leader.until_due()).await.is_err());
+        assert!(timeout(ms(2), slow_leader.until_due()).await.is_ok());
+        let until = slow_leader.begin(7);
+        assert!(slow_leader.silence().is_kept_in(7) && !slow_leader.silence().is_kept_in(8));
         tokio::time::sleep_until(until).await;
-        assert!(!handover.silence().is_kept_in(7));
+        assert!(!slow_leader.silence().is_kept_in(7));
     }
 }
