@@ -8,47 +8,21 @@ use super::figures::{
     SHARE_RATE_FIGURES, SHARE_WORK_FIGURES, TLS_FIGURES, background_figures, figure, gap_figures,
     mirror_backlog_figures, overload_figures, ratio_figures, unpublished,
 };
+use super::templates::{
+    AS_RELEASED, BOTH_SYNCED, COPIERS, SYNCED_OR_NOT, SYNCED_TOO, VLTAVA_ALONE, new_nodes, one_node,
+    three_nodes,
+};
 use super::{
-    Column, LoadFn, Row, Target, WarmUp, backlog, bare, clients, compaction, faults, groups, grpc, healing,
+    Column, Row, Target, WarmUp, backlog, bare, clients, compaction, faults, groups, grpc, healing,
     idle_clients, large_cluster, latency, loading, memory, mirror, mix, moves, overload, page_cache, pubsub,
     rebalance, share, tail, telemetry, tls, transactions, wide,
 };
 use crate::systems::{CLOUD_DISK, CONTROLLERS_ONLY};
 
-const UNSYNCED: &[Column] = &[Column::KAFKA, Column::VLTAVA_UNSYNCED];
-const AS_RELEASED: &[Column] = &[Column::KAFKA, Column::VLTAVA];
-const BOTH_SYNCED: &[Column] = &[Column::KAFKA_SYNCED, Column::VLTAVA];
-const VLTAVA_ALONE: &[Column] = &[Column::VLTAVA];
-const SYNCED_OR_NOT: &[Column] = &[Column::KAFKA, Column::VLTAVA_UNSYNCED, Column::VLTAVA];
-const SYNCED_TOO: &[Column] = &[Column::KAFKA, Column::KAFKA_SYNCED, Column::VLTAVA];
-
-const COPIERS: &[Column] = &[Column::MIRROR_MAKER, Column::VLTAVA];
 pub const MIRROR_SETTINGS: &[&str] = &["mirror.sources.dir = \"{dir}\"", "auto.create.topics.enable = false"];
 
 /// Rows that keep their topic between loads share a cluster only with each other.
 const KEPT_TOPIC_SETTINGS: &[&str] = &["auto.create.topics.enable=false"];
-
-const fn one_node(take: LoadFn) -> Row {
-    Row {
-        id: "",
-        about: "",
-        nodes: 1,
-        columns: UNSYNCED,
-        figures: &[],
-        settings: &[],
-        warm_up: WarmUp::Load,
-        take,
-    }
-}
-
-const fn three_nodes(take: LoadFn) -> Row {
-    Row { nodes: 3, columns: AS_RELEASED, ..one_node(take) }
-}
-
-/// Vltava alone, with new nodes for each load.
-const fn new_nodes(nodes: usize, take: LoadFn) -> Row {
-    Row { nodes, columns: VLTAVA_ALONE, warm_up: WarmUp::NewCluster, ..one_node(take) }
-}
 
 /// The rows of `--headline`.
 pub const HEADLINE: &[&str] = &[

@@ -2,7 +2,7 @@
 //!
 //! | module | loads |
 //! |---|---|
-//! | `catalog`, `figures` | the list of all rows |
+//! | `catalog`, `figures`, `templates` | the list of all rows |
 //! | `bare` | pre-encoded batches over plain sockets: the brokers are the bottleneck |
 //! | `clients` | librdkafka, and Kafka's own tool |
 //! | `backlog` | old records, read from the page cache and from the disk |
@@ -53,6 +53,7 @@ mod share;
 mod stand_ins;
 mod tail;
 mod telemetry;
+mod templates;
 mod tls;
 mod transactions;
 mod wide;
