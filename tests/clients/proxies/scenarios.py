@@ -173,8 +173,8 @@ def large_token(deployment: Deployment, route: str) -> None:
     tls = grpc.ssl_channel_credentials(deployment.authority(route).read_bytes())
     options = [("grpc.ssl_target_name_override", NAME), ("grpc.enable_http_proxy", 0)]
     with grpc.secure_channel(f"{deployment.host(route)}:{PORT}", tls, options) as channel:
-        call = channel.unary_unary("/vltava.pubsub.v1.PubSub/Publish")
-        refusal = call.future(b"", 30, [("authorization", f"Bearer {'x' * LARGE_TOKEN_BYTES}")])
+        call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/vltava.pubsub.v1.PubSub/Publish")
+        refusal = call.future(b"", 30, (("authorization", f"Bearer {'x' * LARGE_TOKEN_BYTES}"),))
         equal("the status", refusal.code(), grpc.StatusCode.UNAUTHENTICATED)
 
 

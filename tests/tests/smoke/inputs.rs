@@ -65,10 +65,12 @@ fn wrong_commands_are_refused_with_advice() {
     let many = AlterConfigsRequest { clear: vec![String::new(); 600_000], ..AlterConfigsRequest::default() };
     let many = api.call(AdminClient::new(api.channel()).alter_configs(many));
     assert_eq!(many.map_err(|error| error.code()), Err(ErrorCode::MessageTooLarge));
-    let many = ListOffsetsRequest {
-        partitions: vec![OffsetQuery::default(); 3 << 20],
-        ..ListOffsetsRequest::default()
+    // Encoding millions of empty queries would keep this client from answering the broker's pings on a busy machine.
+    let query = OffsetQuery {
+        partition: u32::MAX,
+        at: Some(vltava_proto::v1::offset_query::At::TimestampMs(i64::MAX)),
     };
+    let many = ListOffsetsRequest { partitions: vec![query; 256 << 10], ..ListOffsetsRequest::default() };
     let many = api.call(LogClient::new(api.channel()).list_offsets(many)).unwrap_err();
     // The request must be refused, not its response, which would be too large as well.
     assert!(many.to_string().contains("without records"), "{many}");

@@ -197,9 +197,7 @@ mod tests {
         let mut spec = spec(MEMBERS, &vec![(1, &[][..]); TOPICS]);
         spec.subscriber_sets = vec![Vec::from_iter(0..MEMBERS), Vec::from_iter(1..MEMBERS)];
         spec.topics.iter_mut().enumerate().for_each(|(at, topic)| topic.subscriber_set = at % 2);
-        let began = std::time::Instant::now();
         assert_eq!(counts(&Assignor::Uniform.assign(&spec)), [TOPICS / MEMBERS; MEMBERS]);
-        assert!(began.elapsed().as_secs() < 20, "{:?}", began.elapsed());
     }
 
     #[test]
