@@ -438,7 +438,7 @@ pub const ALL: &[Row] = &[
         id: "overload",
         about: "40 librdkafka producers offer five times the capacity, with 2 ms per fsync",
         columns: SYNCED_TOO,
-        figures: &overload_figures(Target::RatiosAtMost { released: 0.5, synced: 0.5 }),
+        figures: &overload_figures(Target::RatiosAtMost { released: 0.5, synced: 0.5 }, Target::AtMost(1.0)),
         settings: &[CLOUD_DISK],
         ..three_nodes(|load| overload::flood(load, Duration::ZERO))
     },
@@ -446,7 +446,7 @@ pub const ALL: &[Row] = &[
         id: "overload-slow-disks",
         about: "the same with 0.2 s per fsync",
         columns: VLTAVA_ALONE,
-        figures: &overload_figures(Target::Unset),
+        figures: &overload_figures(Target::Unset, Target::Unset),
         settings: &[CLOUD_DISK],
         warm_up: WarmUp::None,
         ..three_nodes(|load| overload::flood(load, Duration::from_millis(200)))

@@ -101,11 +101,13 @@ pub const fn ratio_figures(
     ]
 }
 
-pub const fn overload_figures(quiet_p99: Target) -> [Figure; 6] {
+pub const fn overload_figures(quiet_p99: Target, quiet_p99_seconds: Target) -> [Figure; 8] {
     [
+        figure("offered load relative to the peak throughput", "", Target::AtLeast(2.0)),
         figure("throughput", "MB/s", Target::Unset),
-        figure("relative to the peak", "", Target::AtLeast(0.9)),
+        figure("throughput relative to the peak", "", Target::AtLeast(0.9)),
         figure("p99 of a quiet producer", "ms", quiet_p99),
+        unpublished("p99 relative to 1 s", "", quiet_p99_seconds),
         figure("ISR changes", "", Target::AtMost(0.0)),
         figure("elections", "", Target::AtMost(0.0)),
         figure("duplicates", "records", Target::AtMost(0.0)),

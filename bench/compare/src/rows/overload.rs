@@ -29,13 +29,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// What happened at one load.
-struct Outcome {
+struct Measurement {
     records_per_second: f64,
     quiet_p99_ms: f64,
     changes: RoleChanges,
     duplicates: u64,
-    /// Whether any producer had to skip records.
-    was_saturated: bool,
 }
 
 #[derive(Default)]
@@ -46,21 +44,22 @@ struct RoleChanges {
 
 /// Finds the capacity with producers that send as fast as they can, and then offers multiples of it.
 pub fn flood(load: &mut Load<'_, '_>, fsync_delay: Duration) -> Fallible<Vec<f64>> {
-    let mut outcomes = vec![offer(load, fsync_delay, PRODUCERS, None)?];
-    let rate = outcomes[0].records_per_second / PRODUCERS as f64;
+    let mut measurements = vec![offer(load, fsync_delay, PRODUCERS, None)?];
+    let rate = measurements[0].records_per_second / PRODUCERS as f64;
     for times in LOADS {
-        outcomes.push(offer(load, fsync_delay, times * PRODUCERS, Some(rate))?);
+        measurements.push(offer(load, fsync_delay, times * PRODUCERS, Some(rate))?);
     }
-    let peak = outcomes.iter().map(|it| it.records_per_second).fold(0.0, f64::max);
-    let highest = &outcomes[LOADS.len()];
-    if !highest.was_saturated {
-        return Err("the producers could not offer more than the cluster stores".into());
-    }
-    let sum = |count: fn(&Outcome) -> f64| outcomes.iter().map(count).sum();
+    let peak = measurements.iter().map(|it| it.records_per_second).fold(0.0, f64::max);
+    let highest = &measurements[LOADS.len()];
+    // More producers raise the peak if the first ones were limited by latency. The highest load must still be an overload.
+    let offered = rate * (LOADS[LOADS.len() - 1] * PRODUCERS) as f64 / peak;
+    let sum = |count: fn(&Measurement) -> f64| measurements.iter().map(count).sum();
     Ok(vec![
+        offered,
         highest.records_per_second * RECORD_BYTES as f64 / 1e6,
         highest.records_per_second / peak,
         highest.quiet_p99_ms,
+        highest.quiet_p99_ms / 1e3,
         sum(|it| it.changes.isrs as f64),
         sum(|it| it.changes.elections.into()),
         sum(|it| it.duplicates as f64),
@@ -73,7 +72,7 @@ fn offer(
     fsync_delay: Duration,
     producers: usize,
     rate: Option<f64>,
-) -> Fallible<Outcome> {
+) -> Fallible<Measurement> {
     let cluster = &*load.cluster;
     let busy = Topic::create(cluster, "busy", PARTITIONS, load.is_synced)?;
     let quiet = Topic::create(cluster, "quiet", cluster.count(), load.is_synced)?;
@@ -101,14 +100,14 @@ fn offer(
         is_over.store(true, Ordering::Relaxed);
         let sent = sending.join().expect("the thread does not panic");
         (
-            sent.and_then(|was_saturated| Ok((was_saturated, measured?))),
+            sent.and(measured),
             quiet_loop.join().expect("the thread does not panic"),
             watching.join().expect("the thread does not panic"),
         )
     });
     delay_all(Duration::ZERO)?;
     producers.iter().try_for_each(|producer| producer.flush(FLUSH_TIMEOUT))?;
-    let ((was_saturated, records_per_second), quiet_loop, mut changes) = (measured?, quiet_loop?, changes?);
+    let (records_per_second, quiet_loop, mut changes) = (measured?, quiet_loop?, changes?);
     changes.elections += faults::quorum_leader(cluster)?.term - first_term;
     let stored = |topic: &Topic| Topic::wait_for(cluster, &topic.name, topic.leaders.len())?.records();
     let surplus = |topic, delivered| -> Fallible<u64> {
@@ -117,9 +116,8 @@ fn offer(
     let duplicates = surplus(&busy, counts.delivered()?)? + surplus(&quiet, quiet_loop.records)?;
     drop(producers);
     Topic::delete_all(&[busy, quiet], cluster)?;
-    Ok(Outcome {
+    Ok(Measurement {
         records_per_second,
-        was_saturated,
         quiet_p99_ms: bare::quantiles(&quiet_loop.latencies)[1],
         changes,
         duplicates,
@@ -134,14 +132,13 @@ fn delivery_rate(counts: &CountingContext, time: Duration) -> Fallible<f64> {
     Ok((counts.delivered()? - before) as f64 / began.elapsed().as_secs_f64())
 }
 
-/// A producer with a full buffer skips the records that are due. Returns whether one did.
+/// A producer with a full buffer skips the records that are due.
 fn send(
     producers: &[ThreadedProducer<CountingContext>],
     topic: &str,
     rate: Option<f64>,
     is_sending: impl Fn() -> bool,
-) -> Fallible<bool> {
-    let mut has_skipped = false;
+) -> Fallible<()> {
     let value = [b'v'; RECORD_BYTES];
     let began = Instant::now();
     let mut offered = 0;
@@ -153,17 +150,14 @@ fn send(
             for _ in 0..records {
                 match producer.send(BaseRecord::<[u8], [u8]>::to(topic).payload(&value)) {
                     Ok(()) => {}
-                    Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), _)) => {
-                        has_skipped = true;
-                        break;
-                    }
+                    Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), _)) => break,
                     Err((error, _)) => return Err(error.into()),
                 }
             }
         }
         sleep(SEND_INTERVAL);
     }
-    Ok(has_skipped)
+    Ok(())
 }
 
 fn watch_roles(address: &str, topics: [&Topic; 2], is_running: impl Fn() -> bool) -> Fallible<RoleChanges> {
