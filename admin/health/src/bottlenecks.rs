@@ -22,6 +22,10 @@ pub(crate) fn is_bottleneck(problem: &Problem) -> bool {
     [SLOW_DISK, EXHAUSTED_POOL, OVERLOAD, SLOW_WRITES, SLOW_COMMIT].contains(&problem.kind)
 }
 
+pub(crate) fn is_lastingly_slow(directory: &SlowDirectory) -> bool {
+    directory.commit_ms >= WARNING_MS
+}
+
 pub(crate) struct Bottlenecks {
     /// Causes come before their consequences.
     pub problems: Vec<Problem>,
@@ -36,7 +40,7 @@ impl Bottlenecks {
         let mut warnings = Vec::new();
         for broker in brokers {
             for directory in &broker.slow_directories {
-                let is_slow = directory.commit_ms >= WARNING_MS;
+                let is_slow = is_lastingly_slow(directory);
                 if directory.commit_ms.max(directory.wait_ms) >= PROBLEM_MS
                     || (is_slow && !waiting.is_empty())
                 {
@@ -57,7 +61,7 @@ fn seconds(ms: u64) -> String {
 }
 
 fn slow_disk(broker: u32, directory: &SlowDirectory) -> Problem {
-    let symptom = match directory.commit_ms >= WARNING_MS {
+    let symptom = match is_lastingly_slow(directory) {
         true => format!("each commit takes {} or more", seconds(directory.commit_ms)),
         false => format!("records have been waiting for it for {}", seconds(directory.wait_ms)),
     };

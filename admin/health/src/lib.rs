@@ -345,7 +345,7 @@ fn clients(
             "clients can read and write, but transactions, queues and scheduled delivery may stall".to_owned()
         }
         (true, _) if problems.iter().any(bottlenecks::is_bottleneck) => {
-            "clients can work, but some requests wait for seconds".to_owned()
+            "clients can work, but some requests may wait for seconds".to_owned()
         }
         (true, _) if is_partial => "clients can work with the topics that this user may describe".to_owned(),
         (true, _) if read_only > 0 => {

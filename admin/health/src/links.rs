@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use vltava_proto::v1::{BrokerCondition, FollowerLatency};
 
+use super::bottlenecks::is_lastingly_slow;
 use super::{ClusterSnapshot, Problem, named_nodes};
 
 /// A follower is slow if it takes both this many times as long as its leader's other followers, and this much
@@ -76,6 +77,14 @@ pub(super) fn out_of_sync_remedy(snapshot: &ClusterSnapshot) -> Option<String> {
     if let Some(id) = snapshot.unregistered_replica() {
         return Some(format!(
             "broker {id} has left the cluster: replace it with `vltava topics reassign TOPIC --partition N --to IDS`"
+        ));
+    }
+    if let Some(broker) =
+        snapshot.conditions().iter().find(|it| it.slow_directories.iter().any(is_lastingly_slow))
+    {
+        return Some(format!(
+            "the replicas on the slow disk of broker {} rejoin when it has recovered; others catch up by themselves",
+            broker.broker_id
         ));
     }
     let id = snapshot.conditions().iter().find(|it| it.is_leaving_isr)?.broker_id;

@@ -1,6 +1,7 @@
-//! Notices that records keep waiting for seconds for their acknowledgement, whatever the cause. Time is an argument.
+//! Notices that records keep waiting for seconds for their acknowledgement, whatever the cause.
 
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use vltava_model::locking::MutexExt;
@@ -11,8 +12,18 @@ const SLOW_WAIT: Duration = Duration::from_secs(2);
 /// For how long after a slow write the next one is expected, beyond its own wait.
 const QUIET_TIME: Duration = Duration::from_secs(2);
 
-#[derive(Default)]
-pub struct SlowWrites(Mutex<Option<SlowPeriod>>);
+/// A write that is still unanswered counts from this age in seconds, which is above that of a usual failover.
+const UNANSWERED_SECONDS_MIN: u64 = 4;
+
+/// Only half of them are read, so that a write that begins meanwhile is not taken for an old one.
+const SLOTS: u64 = 512;
+
+pub struct SlowWrites {
+    origin: Instant,
+    /// How many unanswered writes began in each second, indexed by its number modulo their count.
+    unanswered: [AtomicU32; SLOTS as usize],
+    period: Mutex<Option<SlowPeriod>>,
+}
 
 #[derive(Clone, Copy)]
 struct SlowPeriod {
@@ -27,20 +38,57 @@ impl SlowPeriod {
     }
 }
 
+/// Counts a write as unanswered until it is dropped.
+pub struct WriteTimer {
+    writes: Arc<SlowWrites>,
+    began: Instant,
+}
+
+impl Drop for WriteTimer {
+    fn drop(&mut self) {
+        self.writes.slot(self.writes.second(self.began)).fetch_sub(1, Ordering::Relaxed);
+        self.writes.record(self.began, Instant::now());
+    }
+}
+
 impl SlowWrites {
-    pub fn record(&self, wait: Duration, now: impl FnOnce() -> Instant) {
-        if wait >= SLOW_WAIT {
-            let now = now();
-            let mut period = self.0.locked();
+    pub fn new(origin: Instant) -> Arc<Self> {
+        Arc::new(Self {
+            origin,
+            unanswered: std::array::from_fn(|_| AtomicU32::new(0)),
+            period: Mutex::default(),
+        })
+    }
+
+    fn second(&self, at: Instant) -> u64 {
+        (at - self.origin).as_secs()
+    }
+
+    fn slot(&self, second: u64) -> &AtomicU32 {
+        &self.unanswered[(second % SLOTS) as usize]
+    }
+
+    pub fn start_timer(self: &Arc<Self>, began: Instant) -> WriteTimer {
+        self.slot(self.second(began)).fetch_add(1, Ordering::Relaxed);
+        WriteTimer { writes: self.clone(), began }
+    }
+
+    fn record(&self, began: Instant, now: Instant) {
+        if now - began >= SLOW_WAIT {
+            let mut period = self.period.locked();
             let first_at = period.filter(|it| it.lasts(now)).map_or(now, |it| it.first_at);
-            *period = Some(SlowPeriod { first_at, last_at: now, last_wait: wait });
+            *period = Some(SlowPeriod { first_at, last_at: now, last_wait: now - began });
         }
     }
 
-    /// The latest wait, or zero. The writes that one failover has delayed end together, and do not count.
+    /// The wait of the oldest unanswered write or of the latest slow one, or zero. The writes that one failover has delayed end
+    /// together, and do not count.
     pub fn wait(&self, now: Instant) -> Duration {
-        let period = self.0.locked().filter(|it| it.lasts(now) && it.last_at - it.first_at >= SLOW_WAIT);
-        period.map_or(Duration::ZERO, |it| it.last_wait)
+        let second = self.second(now);
+        let oldest = (UNANSWERED_SECONDS_MIN..=second.min(SLOTS / 2))
+            .rfind(|age| self.slot(second - age).load(Ordering::Relaxed) > 0);
+        let period = self.period.locked().filter(|it| it.lasts(now) && it.last_at - it.first_at >= SLOW_WAIT);
+        oldest.map(Duration::from_secs).max(period.map(|it| it.last_wait)).unwrap_or_default()
     }
 }
 
@@ -51,13 +99,27 @@ mod tests {
     #[test]
     fn only_repeated_slow_writes_count_and_only_while_they_last() {
         let seconds = Duration::from_secs;
-        let origin = Instant::now();
-        let writes = SlowWrites::default();
+        let origin = Instant::now() + seconds(10);
+        let writes = SlowWrites::new(origin);
         let record = |wait, at| {
-            writes.record(seconds(wait), || origin + seconds(at));
+            writes.record(origin + seconds(at) - seconds(wait), origin + seconds(at));
             writes.wait(origin + seconds(at)).as_secs()
         };
         assert_eq!([record(3, 0), record(3, 0), record(1, 3)], [0, 0, 0]);
         assert_eq!([record(4, 4), record(0, 5), record(0, 11), record(3, 12)], [4, 4, 0, 0]);
+    }
+
+    #[test]
+    fn the_oldest_unanswered_write_counts_before_it_ends() {
+        let origin = Instant::now();
+        let at = |second| origin + Duration::from_secs(second);
+        let writes = SlowWrites::new(origin);
+        let wait = |second| writes.wait(at(second)).as_secs();
+        let [first, second] = [1_000, 1_020].map(|second| writes.start_timer(at(second)));
+        assert_eq!([wait(1_003), wait(1_029)], [0, 29]);
+        drop(first);
+        assert_eq!(wait(1_029), 9);
+        drop(second);
+        assert_eq!(wait(1_029), 0);
     }
 }

@@ -110,7 +110,7 @@ pub async fn append_once(
     let sequence = batch_sequence(&request);
     let payload = request.payload.take();
     let _shared_permit = memory.take_or_acquire(state, length(payload.as_ref())).await;
-    let _admitted = state.produce_window.admit(caller.connection_number(), length(payload.as_ref())).await;
+    let _admitted = state.admit_records(caller.connection_number(), length(payload.as_ref())).await;
     let now = Instant::now();
     let append = match prepare_append(transactions, caller, &request, payload.as_ref()).await {
         Ok(append) => {
@@ -182,7 +182,7 @@ pub async fn stream(
         let permit = bytes.clone().acquire_many_owned(kib).await.expect("the semaphore is never closed");
         let shared_permit = memory.take_or_acquire(state, length).await;
         await_metadata(state, &caller, &request.topic_id, &request.topic, Some(request.partition)).await;
-        let admitted = state.produce_window.admit(connection, length).await;
+        let admitted = state.admit_records(connection, length).await;
         let now = Instant::now();
         let append = match prepare_append(&transactions, &caller, &request, payload.as_ref()).await {
             Ok(append) => {

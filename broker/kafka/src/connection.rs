@@ -222,7 +222,7 @@ async fn read_requests(
         let frame = frames::read_rest_and_prefix(input, number, length, &mut prefix, charge.as_mut()).await?;
         let mut shared = SharedResources { memory: charge.into_iter().collect(), admitted: None };
         if key == ApiKey::Produce {
-            shared.admitted = Some(state.produce_window.admit(connection, length).await);
+            shared.admitted = Some(state.admit_records(connection, length).await);
         }
         let (context, request) = request::decode(server, &mut peer.caller, &peer.mute, key, frame)?;
         let (reply, refused) =

@@ -7,7 +7,9 @@ use std::time::Duration;
 use bytes::{BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
-use vltava_broker_core::request_memory::{OVERDUE_CHECK_INTERVAL, RequestCharge};
+use vltava_broker_core::request_memory::{
+    ARRIVAL_BYTES_PER_SECOND_MIN, OVERDUE_CHECK_INTERVAL, RequestCharge,
+};
 
 use super::lazy_timeout::lazy_timeout;
 
@@ -17,9 +19,8 @@ const REQUEST_MIN: usize = 8;
 /// The length and the API key of a request.
 const PREFIX_BYTES: usize = 6;
 
-/// The longest pause within a request, and the lowest transfer rate beyond that.
+/// The longest pause within a request. The whole request gets that, and its time at the lowest rate.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-const BYTES_PER_SECOND_MIN: u64 = 16 * 1024;
 
 /// Why a frame could not be read; the connection is then closed.
 #[derive(Debug, thiserror::Error)]
@@ -120,7 +121,7 @@ async fn read_body(
 ) -> Result<BytesMut, FrameError> {
     let mut body = BytesMut::new();
     let mut capacity = 0;
-    let mut time_left = STALL_TIMEOUT + Duration::from_secs(length as u64 / BYTES_PER_SECOND_MIN);
+    let mut time_left = STALL_TIMEOUT + Duration::from_secs(length as u64) / ARRIVAL_BYTES_PER_SECOND_MIN;
     let mut silence = Duration::ZERO;
     while body.len() < length {
         if body.len() >= capacity {

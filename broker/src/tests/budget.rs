@@ -33,6 +33,12 @@ async fn write_backlog(broker: &Broker) {
     }
 }
 
+/// A connection on which an unread stream takes hardly any of its response, and does not block the others.
+fn with_small_stream_windows(broker: &Broker) -> Channel {
+    let endpoint = Channel::from_shared(format!("http://{}", broker.address)).unwrap();
+    endpoint.initial_stream_window_size(64 << 10).initial_connection_window_size(512 << 20).connect_lazy()
+}
+
 /// A call with one compressed message, which tonic's client cannot make without its feature `gzip`.
 async fn call_with_gzip(broker: &Broker, method: &str, message: &[u8]) -> Result<Bytes, Status> {
     call_with_encoding(broker, method, "gzip", message).await
@@ -116,11 +122,7 @@ async fn a_stream_is_served_while_unread_ones_hold_the_memory_of_its_connection(
     with_timeout(async {
         let mut broker = Broker::start(AccessSettings::default()).await;
         write_backlog(&broker).await;
-        let endpoint = Channel::from_shared(format!("http://{}", broker.address)).unwrap();
-        broker.channel = endpoint
-            .initial_stream_window_size(64 << 10)
-            .initial_connection_window_size(512 << 20)
-            .connect_lazy();
+        broker.channel = with_small_stream_windows(&broker);
         let format = RecordFormat::Batches.into();
         let start = FetchRequest { topic: ORDERS.into(), format, ..Default::default() };
         let consume =
@@ -255,11 +257,7 @@ async fn hundreds_of_unread_streams_delay_a_fetch_only_once() {
     const STREAMS: usize = 800;
     let mut broker = Broker::start(AccessSettings::default()).await;
     write_backlog(&broker).await;
-    let endpoint = Channel::from_shared(format!("http://{}", broker.address)).unwrap();
-    broker.channel = endpoint
-        .initial_stream_window_size(64 << 10)
-        .initial_connection_window_size(512 << 20)
-        .connect_lazy();
+    broker.channel = with_small_stream_windows(&broker);
     let fetch = FetchRequest {
         topic: ORDERS.into(),
         format: RecordFormat::Batches.into(),

@@ -257,3 +257,24 @@ fn what_is_sent_to_a_stalled_subscriber_holds_up_only_one_partition() {
         Ok(())
     });
 }
+
+#[test]
+fn a_description_names_the_member_that_a_rebalance_waits_for() {
+    let cluster = with_backlog(&[], "1,1", 1);
+    let api = Api::new(cluster.node(1).grpc);
+    let _members = complete(&api, async {
+        let mut slow = open(&api, Join { member_id: "slow".into(), ..join() }).await?;
+        for _ in 0..2 {
+            slow.receive().await?;
+        }
+        Ok([slow, open(&api, Join { member_id: "new".into(), ..join() }).await?])
+    });
+    cluster.eventually("the member that has to give up a partition", || {
+        let text = cluster.cli(&["groups", "describe", GROUP]).ok();
+        let waits =
+            Vec::from_iter(text.lines().filter(|line| line.contains("The rebalance waits for member")));
+        let is_named =
+            matches!(waits[..], [line] if line.contains("slow") && line.contains("give up orders:"));
+        is_named.then_some(()).ok_or_else(|| text.clone())
+    });
+}

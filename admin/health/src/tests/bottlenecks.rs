@@ -55,3 +55,13 @@ fn an_active_broker_that_does_not_answer_is_not_taken_for_healthy() {
         with_broker_2(|it| it.error = Some(status::detail(ErrorCode::RequestTimedOut, "no response")));
     assert_eq!(health.state, State::Unknown);
 }
+
+#[test]
+fn the_remedy_for_replicas_that_are_out_of_sync_names_a_slow_disk() {
+    let remedy = |commit_ms| {
+        let snapshot = snapshot_with(|it| it.conditions_mut()[1].slow_directories = disk(commit_ms, 900));
+        crate::links::out_of_sync_remedy(&snapshot)
+    };
+    assert_eq!(remedy(1), None);
+    assert!(remedy(600).is_some_and(|text| text.contains("slow disk of broker 2")));
+}

@@ -2,17 +2,19 @@
 //!
 //! A request is charged for its buffer, which grows as it arrives. Partial requests can therefore fill the pool, and none
 //! could finish. So a request that finds the pool full waits for the *reserve*, from which it takes all that it still needs.
-//! It then never waits again. While partial requests keep others waiting, those that arrive slowly are given up.
+//! It then never waits again. While partial requests keep others waiting, those of a stalled connection are given up.
 //!
 //! Waiting connections get equal shares, so a flood that fills the pool hardly delays a client that sends little.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vltava_model::locking::MutexExt;
 
 use super::kib;
+use super::per_connection::PerConnection;
 use crate::fair_queue::FairQueue;
 
 /// The reserve is this fraction of the pool.
@@ -25,9 +27,11 @@ const GENEROUS_BYTES: usize = 2 << 20;
 /// Otherwise it starts with this size.
 const FIRST_BYTES: usize = 4 << 10;
 
-/// A request is slow once it has fallen behind that rate by this time. A burst earns no more than that.
+/// The lowest rate at which a connection makes progress. At it, a request of 1 MB outlasts the default timeouts of clients.
+pub const ARRIVAL_BYTES_PER_SECOND_MIN: u32 = 16 << 10;
+
+/// A connection has stalled once it has fallen behind that rate by this time. A burst earns no more than that.
 const ARRIVAL_GRACE: Duration = Duration::from_secs(1);
-const ARRIVAL_BYTES_PER_SECOND: f64 = 128.0 * 1024.0;
 
 /// How often a reader that waits for its client must ask [`RequestCharge::is_overdue`].
 pub const OVERDUE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -42,6 +46,8 @@ struct Shared {
     reserve: FairSemaphore,
     /// The part of `main` that is held by requests which have not arrived yet.
     partial_kib: AtomicUsize,
+    /// When a connection has stalled unless more arrives. Its calls share its link, so the progress of one counts for all.
+    deadlines: PerConnection<Mutex<Instant>>,
 }
 
 struct FairSemaphore {
@@ -82,6 +88,7 @@ impl RequestPool {
             main: FairSemaphore::new(all_kib - reserve_kib),
             reserve: FairSemaphore::new(reserve_kib),
             partial_kib: AtomicUsize::new(0),
+            deadlines: PerConnection::default(),
         }))
     }
 
@@ -96,7 +103,8 @@ impl RequestPool {
             main_kib: 0,
             reserved_kib: 0,
             is_partial: true,
-            arrival: None,
+            received: 0,
+            deadline: None,
         }
     }
 
@@ -140,14 +148,10 @@ pub struct RequestCharge {
     main_kib: usize,
     reserved_kib: usize,
     is_partial: bool,
-    /// `None` until the first check after it has got memory, so that its own waits do not count.
-    arrival: Option<Arrival>,
-}
-
-struct Arrival {
+    /// At the last check.
     received: usize,
-    /// When the request is slow unless more arrives.
-    deadline: Instant,
+    /// `None` until the first check after it has got memory, so that its own waits do not count.
+    deadline: Option<Arc<Mutex<Instant>>>,
 }
 
 impl RequestCharge {
@@ -169,8 +173,8 @@ impl RequestCharge {
     }
 
     async fn extend(&mut self, capacity: usize) {
-        self.arrival = None;
-        let Shared { main, reserve, partial_kib } = &*self.pool;
+        self.deadline = None;
+        let Shared { main, reserve, partial_kib, .. } = &*self.pool;
         let held = self.main_kib;
         let more = kib(capacity.saturating_mul(self.factor)).saturating_sub(held);
         // A request that exceeds the reserve takes all of it, so only one at a time exceeds the pool.
@@ -195,19 +199,22 @@ impl RequestCharge {
         self.main_kib + self.reserved_kib
     }
 
-    /// Whether the request must be given up: it arrives slowly, while partial requests keep others waiting.
+    /// Whether the request must be given up: its connection has stalled, while partial requests keep others waiting.
     pub fn is_overdue(&mut self, received: usize) -> bool {
+        let Shared { main, reserve, partial_kib, deadlines } = &*self.pool;
+        let arrived = received.saturating_sub(std::mem::replace(&mut self.received, received));
+        if !self.is_partial || partial_kib.load(Ordering::Relaxed) < main.max_kib / 2 {
+            self.deadline = None;
+            return false;
+        }
         let now = Instant::now();
-        let arrival = self.arrival.get_or_insert(Arrival { received, deadline: now + ARRIVAL_GRACE });
-        let arrived = received.saturating_sub(std::mem::replace(&mut arrival.received, received));
-        let earned = Duration::from_secs_f64(arrived as f64 / ARRIVAL_BYTES_PER_SECOND);
-        // An old debt is forgiven, so that a client that has resumed soon counts as fast.
-        let debt = now.saturating_duration_since(arrival.deadline).saturating_sub(ARRIVAL_GRACE);
-        arrival.deadline = (arrival.deadline + debt + earned).min(now + ARRIVAL_GRACE);
-        self.is_partial
-            && arrival.deadline < now
-            && self.pool.partial_kib.load(Ordering::Relaxed) >= self.pool.main.max_kib / 2
-            && self.pool.reserve.waiting.waiters() > 0
+        let shared = || deadlines.get_or_insert(self.connection, || Mutex::new(now + ARRIVAL_GRACE));
+        let mut deadline = self.deadline.get_or_insert_with(shared).locked();
+        let earned = Duration::from_secs(arrived as u64) / ARRIVAL_BYTES_PER_SECOND_MIN;
+        // An old debt is forgiven, so that a client that has resumed soon counts as progressing.
+        let debt = now.saturating_duration_since(*deadline).saturating_sub(ARRIVAL_GRACE);
+        *deadline = (*deadline + debt + earned).min(now + ARRIVAL_GRACE);
+        *deadline < now && reserve.waiting.waiters() > 0
     }
 
     pub fn mark_arrived(&mut self) {
@@ -270,6 +277,31 @@ mod tests {
         drop(holder);
         assert!(waiting.now_or_never().is_some());
         assert_eq!(pool.longest_wait(), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_calls_of_a_slow_link_are_given_up_only_when_it_stalls() {
+        const FRAME_BYTES: usize = 16 << 10;
+        let pool = RequestPool::new(16 * MIB);
+        let mut calls = Vec::new();
+        for _ in 0..16 {
+            let mut charge = pool.begin(Some(1), MIB - 1, 1);
+            while !charge.is_whole() {
+                charge.grow(charge.capacity()).await;
+            }
+            calls.push(charge);
+        }
+        let mut waiting = Box::pin(pool.acquire(Some(2), MIB));
+        assert!((&mut waiting).now_or_never().is_none());
+        // At 256 kbit/s, each call gets a frame every 8 s.
+        let mut received = [0; 16];
+        for frame in 0..100 {
+            tokio::time::advance(ARRIVAL_GRACE / 2).await;
+            received[frame % calls.len()] += FRAME_BYTES;
+            assert!(!calls.iter_mut().zip(received).any(|(call, received)| call.is_overdue(received)));
+        }
+        tokio::time::advance(2 * ARRIVAL_GRACE).await;
+        assert!(calls.iter_mut().zip(received).all(|(call, received)| call.is_overdue(received)));
     }
 
     #[tokio::test(start_paused = true)]

@@ -39,7 +39,16 @@ pub async fn begin(
     for batch in batches {
         let (reply, replied) = oneshot::channel();
         bytes += batch.bytes().len();
-        requests.push(Produce { partition, batch, acks: Acks::All, deadline, expected_epoch, origin, reply });
+        requests.push(Produce {
+            partition,
+            batch,
+            acks: Acks::All,
+            deadline,
+            expected_epoch,
+            origin,
+            timer: None,
+            reply,
+        });
         replies.push(replied);
         if bytes >= COMMAND_BYTES || requests.len() == COMMAND_BATCHES || replies.len() == count {
             handle.send_waiting(Command::ProduceAll(std::mem::take(&mut requests))).await;

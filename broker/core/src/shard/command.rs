@@ -25,6 +25,7 @@ use super::shared::{PartitionShared, ReadStatus};
 use crate::batch_admission::{BatchAttempt, ClientKind, RETRY_CODE};
 use crate::damage_tracker::Cause;
 use crate::replication_window::WindowPermit;
+use crate::slow_writes::WriteTimer;
 use crate::wake_set::WakeSet;
 
 /// The source of an append, for the checks of transactions.
@@ -89,6 +90,8 @@ pub struct Produce {
     /// The leader epoch that the client expects.
     pub expected_epoch: Option<LeaderEpoch>,
     pub origin: AppendOrigin,
+    /// `None` if health does not report its wait.
+    pub timer: Option<WriteTimer>,
     /// The append continues even if the receiver is dropped.
     pub reply: oneshot::Sender<Result<ProduceAck, ProduceFailure>>,
 }

@@ -9,6 +9,7 @@ use vltava_proto::v1;
 
 use super::BrokerState;
 use crate::configs;
+use crate::produce_window::Admitted;
 
 impl BrokerState {
     /// The latencies of the working log directories, without delays outside their journals.
@@ -36,7 +37,7 @@ impl BrokerState {
             .chain(self.peer_disks.latencies().values())
             .any(DiskLatency::has_delays)
         {
-            let idle = own.iter().filter(|(_, latency)| latency.waiting.is_none());
+            let idle = own.iter().filter(|(_, latency)| latency.is_due_for_probe(Instant::now()));
             idle.filter_map(|(id, _)| self.directories.journal(*id)).for_each(|journal| journal.probe());
         }
         let report = |(id, latency): (DirectoryId, JournalLatency)| v1::DiskLatency {
@@ -72,8 +73,17 @@ impl BrokerState {
     /// How long a shard may wait for one disk call before other brokers should take over.
     pub fn disk_call_limit(&self) -> Duration {
         let configured = configs::cluster(&self.image(), &self.options).replica_stall_time_max_ms;
+        Duration::from_millis(configured).max(self.far_slower_than_usual())
+    }
+
+    /// Waits until the produce window has room for a client's records.
+    pub async fn admit_records(&self, connection: Option<u64>, bytes: usize) -> Admitted {
+        self.produce_window.admit(connection, bytes, || self.far_slower_than_usual()).await
+    }
+
+    /// A wait that the speed of the cluster's disks does not explain.
+    fn far_slower_than_usual(&self) -> Duration {
         let own = self.journal_latencies().into_iter().map(|(_, latency)| latency.disk.shortest);
-        Duration::from_millis(configured)
-            .max(FAR_SLOWER * own.fold(self.peer_disks.usual_wait(), Duration::max))
+        FAR_SLOWER * own.fold(self.peer_disks.usual_wait(), Duration::max)
     }
 }

@@ -81,7 +81,7 @@ vltava_model::send_and_sync! {
         pub admission: Admission,
         pub memory: BrokerMemory,
         pub produce_window: ProduceWindow,
-        pub slow_writes: SlowWrites,
+        pub slow_writes: Arc<SlowWrites>,
         /// The router for calls to other brokers.
         pub peers: Peers,
         pub links: Arc<Links>,
@@ -150,7 +150,7 @@ impl BrokerState {
             admission: Admission::default(),
             memory: BrokerMemory::new(options.queued_max_bytes),
             produce_window: ProduceWindow::default(),
-            slow_writes: SlowWrites::default(),
+            slow_writes: SlowWrites::new(std::time::Instant::now()),
             followers: Followers::new(
                 links.clone(),
                 registration.clone(),

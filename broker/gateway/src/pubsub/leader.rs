@@ -76,7 +76,7 @@ impl PartitionLeader<'_> {
                 transaction: None,
                 client: ClientKind::Pipelining,
             };
-            let _admitted = state.produce_window.admit(client.connection_number(), batch.len()).await;
+            let _admitted = state.admit_records(client.connection_number(), batch.len()).await;
             let pending = append::begin_at_once(state, client, &append, |_| Ok(batch), Instant::now()).await;
             let result = pending.wait(state).await?;
             return Ok(StoredBatch {

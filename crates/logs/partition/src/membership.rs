@@ -103,6 +103,8 @@ impl Leader {
     pub(crate) fn begin_isr_change(&mut self, ctx: &mut Context, members: Members) {
         let proposal = ctx.next_proposal();
         self.isr.begin(members.clone(), proposal, ctx.now);
+        self.stall.finalize(ctx.now);
+        self.remotes.values_mut().for_each(|remote| remote.stall.finalize(ctx.now));
         self.propose(ctx, proposal, members);
     }
 

@@ -18,12 +18,14 @@ pub(crate) struct StallDetector {
     suspected_at: Option<Time>,
     /// When it was last found overdue, but within a limit that has grown.
     excused_at: Option<Time>,
+    /// Whether only progress ends the stall, and not a limit that grows.
+    is_final: bool,
 }
 
 impl StallDetector {
     /// For a replica that makes progress now.
     pub(crate) const fn new(now: Time) -> Self {
-        Self { progressed_at: now, suspected_at: None, excused_at: None }
+        Self { progressed_at: now, suspected_at: None, excused_at: None, is_final: false }
     }
 
     /// Whether records wait for the replica, and it has made no progress for `stall_max`.
@@ -38,11 +40,20 @@ impl StallDetector {
     /// Suspects an overdue replica, unless it or another one on its disk has made progress within `limit`.
     pub(crate) fn check(&mut self, disk_progressed_at: Option<Time>, limit: Duration, now: Time) {
         let progressed_at = disk_progressed_at.map_or(self.progressed_at, |at| at.max(self.progressed_at));
-        if now <= progressed_at.after(limit) {
+        let is_excused = match self.is_final {
+            true => Some(progressed_at) > self.suspected_at,
+            false => now <= progressed_at.after(limit),
+        };
+        if is_excused {
             *self = Self { excused_at: Some(now), ..Self::new(self.progressed_at) };
         } else {
             self.suspected_at.get_or_insert(now);
         }
+    }
+
+    /// The ISR is being changed. A slow replica that joins in place of a stalled one must not excuse it.
+    pub(crate) fn finalize(&mut self, now: Time) {
+        self.is_final |= self.has_stalled(now);
     }
 
     /// Whether the stall timeout expired and the recheck confirmed it.

@@ -324,8 +324,7 @@ impl Replica {
         result: Result<AckOffsets, ErrorCode>,
     ) {
         match self.pending_requests.remove(&token) {
-            Some(PendingRequest::Produce { reply, appended_at, is_duplicate, since }) => {
-                turn.state.slow_writes.record(turn.now.since(since), std::time::Instant::now);
+            Some(PendingRequest::Produce { reply, appended_at, is_duplicate, .. }) => {
                 if result == Err(ErrorCode::ThrottlingQuotaExceeded) {
                     turn.state.metrics.refused_full_queue.add(1);
                 }

@@ -42,6 +42,7 @@ use super::group::Durable;
 use super::shared::{PartitionShared, ReadReplica, ReadStatus};
 use super::turn::{Ack, Shortage, Turn};
 use crate::replication::follower::ProgressReport;
+use crate::slow_writes::WriteTimer;
 use crate::wake_set::WakeSet;
 
 /// A request that waits for its response.
@@ -51,7 +52,7 @@ enum PendingRequest {
         /// The batch's base offset; `None` if the state machine assigned none.
         appended_at: Option<Offset>,
         is_duplicate: bool,
-        since: Time,
+        _timer: Option<WriteTimer>,
     },
     Subscribe(Box<Subscribe>),
     Delete(oneshot::Sender<Result<Offset, ErrorCode>>),

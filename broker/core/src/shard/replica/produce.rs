@@ -115,7 +115,7 @@ impl Replica {
             Verdict::Retry => return self.refuse(turn, request, ProduceFailure::OutOfTurn),
             Verdict::Reject(code) => return self.refuse(turn, request, ProduceFailure::Refused(code)),
         };
-        let Produce { batch, reply, .. } = request;
+        let Produce { batch, reply, timer, .. } = request;
         let is_duplicate = appended_at.is_some();
         let before = effects.len();
         self.machine.step(event, turn.now, &turn.resources.latencies, effects);
@@ -133,7 +133,7 @@ impl Replica {
             turn.state.record_refused_batch(self.partition, batch.header(), RETRY_CODE);
         }
         self.pending_requests
-            .insert(token, PendingRequest::Produce { reply, appended_at, is_duplicate, since: turn.now });
+            .insert(token, PendingRequest::Produce { reply, appended_at, is_duplicate, _timer: timer });
     }
 }
 

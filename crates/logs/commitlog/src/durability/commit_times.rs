@@ -22,6 +22,13 @@ pub struct JournalLatency {
     pub committed_at: Option<Instant>,
 }
 
+impl JournalLatency {
+    /// Whether the journal has been idle for several commit times. A write that arrives during a probe waits for it.
+    pub fn is_due_for_probe(&self, now: Instant) -> bool {
+        self.waiting.is_none() && self.committed_at.is_none_or(|at| now - at >= 4 * self.disk.shortest)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct CommitTimes {
     /// Oldest first.
@@ -81,6 +88,15 @@ impl CommitTimes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn probes_leave_a_slow_journal_idle_most_of_the_time() {
+        let (now, second) = (Instant::now(), Duration::from_secs(1));
+        let disk = DiskLatency { shortest: second, longest: second };
+        let idle = JournalLatency { disk, waiting: None, committed_at: Some(now) };
+        assert!(!idle.is_due_for_probe(now + 3 * second) && idle.is_due_for_probe(now + 4 * second));
+        assert!(!JournalLatency { waiting: Some(second), ..idle }.is_due_for_probe(now + 4 * second));
+    }
 
     #[test]
     fn one_stall_raises_the_longest_wait_and_only_lasting_slowness_the_shortest() {

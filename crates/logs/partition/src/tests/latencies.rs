@@ -179,3 +179,15 @@ fn a_new_leader_does_not_readmit_a_slow_follower_that_subscribes_first() {
     harness.latencies.disks.clear();
     assert_eq!(proposed_within(&mut harness, SECOND), Some(vec![1, 2, 3]), "nothing was proposed before");
 }
+
+#[test]
+fn a_slow_follower_that_joins_in_place_of_a_hung_one_does_not_excuse_it() {
+    let mut harness = leader(|_| ());
+    set_latencies(&mut harness, [(1, 2), (600, 1_200), (1, 2_000)]);
+    harness.step(assigned(state(Some(1), 5, 2, &[1, 3])));
+    harness.sync();
+    assert_eq!(proposed(&harness.progress(2, 5, 11)), None);
+    assert_eq!(proposed_within(&mut harness, 3 * SECOND), Some(vec![1, 2, 3]));
+    let effects = harness.step(assigned(state(Some(1), 5, 3, &[1, 2, 3])));
+    assert_eq!(proposed(&effects).map(|(_, isr)| isr), Some(vec![1, 2]));
+}

@@ -373,6 +373,7 @@ fn an_idle_log_keeps_no_batches_in_memory() {
         deadline,
         expected_epoch: None,
         origin: AppendOrigin::plain(),
+        timer: None,
         reply,
     })));
     alone.wait_until_durable(1);

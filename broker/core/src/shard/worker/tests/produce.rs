@@ -64,8 +64,16 @@ impl Follower {
         let send = |(batch, origin)| {
             let (reply, response) = tokio::sync::oneshot::channel();
             let deadline = Instant::now() + Duration::from_secs(20);
-            let request =
-                Produce { partition: partition(), batch, acks, deadline, expected_epoch, origin, reply };
+            let request = Produce {
+                partition: partition(),
+                batch,
+                acks,
+                deadline,
+                expected_epoch,
+                origin,
+                timer: None,
+                reply,
+            };
             assert!(self.worker.shard.send(Command::Produce(Box::new(request))).is_ok());
             response
         };
