@@ -19,7 +19,7 @@ use vltava_broker_core::state::BrokerState;
 use vltava_model::access::QuotaKey;
 use vltava_proto::codec::SizedCodec;
 use vltava_threads::lock;
-use vltava_transport::MessageSplitBody;
+use vltava_transport::{MessageSplitBody, OpenConnection};
 
 use super::gzip::{self, CompressedBody, GzipBudget, GzipOptions};
 use super::quotas;
@@ -48,7 +48,7 @@ struct Reservation {
     permit: Option<RequestCharge>,
     is_quota_applied: bool,
     is_relayed: bool,
-    connection: Option<u64>,
+    connection: Option<Arc<OpenConnection>>,
 }
 
 impl MessageMemory {
@@ -57,10 +57,12 @@ impl MessageMemory {
     }
 
     /// Returns `None` for calls that carry no records.
-    fn for_call(path: &str, connection: Option<u64>) -> Option<Self> {
-        let is_relayed = [PUBLISH, PUBLISH_STREAM].contains(&path);
-        let reservation = Reservation { is_relayed, connection, ..Reservation::default() };
-        carries_records(path).then(|| Self(Arc::new(Mutex::new(reservation))))
+    fn for_call(path: &str, caller: Option<&Caller>) -> Option<Self> {
+        carries_records(path).then(|| {
+            let is_relayed = [PUBLISH, PUBLISH_STREAM].contains(&path);
+            let connection = caller.and_then(|it| it.open_connection.clone());
+            Self(Arc::new(Mutex::new(Reservation { is_relayed, connection, ..Reservation::default() })))
+        })
     }
 
     fn pool<'a>(&self, state: &'a BrokerState) -> &'a RequestPool {
@@ -68,7 +70,7 @@ impl MessageMemory {
     }
 
     fn connection(&self) -> Option<u64> {
-        lock(&self.0).connection
+        lock(&self.0).connection.as_ref().map(|it| it.number)
     }
 
     /// The charge of the message that was just read, whose records have this size. A small message has none yet, and waits for
@@ -111,9 +113,11 @@ impl MessageMemory {
         lock(&self.0).permit.take()
     }
 
-    /// `None` if the handler has the charge.
-    fn is_overdue(&self, received: usize) -> Option<bool> {
-        lock(&self.0).permit.as_mut().map(|charge| charge.is_overdue(received))
+    /// `None` if the handler has the charge. The calls of a connection take turns on its link, so the bytes of all count.
+    fn is_overdue(&self, own_bytes: usize) -> Option<bool> {
+        let Reservation { permit, connection, .. } = &mut *lock(&self.0);
+        let received = connection.as_ref().map_or(own_bytes, |it| it.received_bytes() as usize);
+        permit.as_mut().map(|charge| charge.is_overdue(received))
     }
 }
 
@@ -165,8 +169,7 @@ where
 
     fn call(&mut self, mut request: http::Request<tonic::body::Body>) -> Self::Future {
         let path = request.uri().path();
-        let memory =
-            MessageMemory::for_call(path, request.extensions().get().and_then(Caller::connection_number));
+        let memory = MessageMemory::for_call(path, request.extensions().get());
         let is_unary = [APPEND, PUBLISH].contains(&path);
         let appender: Option<Caller> = request.extensions().get().filter(|_| is_unary).cloned();
         let is_compressed = request.extensions().get::<CompressedBody>().is_some();

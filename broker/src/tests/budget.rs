@@ -276,3 +276,59 @@ async fn hundreds_of_unread_streams_delay_a_fetch_only_once() {
     drop(streams);
     broker.close().await;
 }
+
+/// A body that stops after its first frame, without ending.
+struct Unfinished(Option<Bytes>);
+
+impl http_body::Body for Unfinished {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        self.0.take().map_or(Poll::Pending, |data| Poll::Ready(Some(Ok(Frame::data(data)))))
+    }
+}
+
+#[tokio::test]
+async fn an_unfinished_call_keeps_its_memory_until_its_whole_connection_stalls() {
+    with_timeout(async {
+        let broker = Broker::start(AccessSettings::default()).await;
+        let pool = &broker.state.memory.grpc_records;
+        let prefix = [&[0_u8][..], &(BYTES as u32).to_be_bytes()[..], &[0; 1_000][..]].concat();
+        let request = tonic::codegen::http::Request::post("/vltava.v1.Log/Append")
+            .header("content-type", "application/grpc")
+            .body(tonic::body::Body::new(Unfinished(Some(prefix.into()))))
+            .unwrap();
+        let mut channel = broker.channel.clone();
+        std::future::poll_fn(|context| tower_service::Service::poll_ready(&mut channel, context))
+            .await
+            .unwrap();
+        let unfinished = tokio::spawn(tower_service::Service::call(&mut channel, request));
+        while pool.used_bytes() == 0 {
+            tokio::task::yield_now().await;
+        }
+        let _reserve = pool.acquire(None, pool.max_bytes()).await;
+        let mut partial = pool.begin(None, pool.max_bytes() / 2, 1);
+        partial.grow(pool.max_bytes() / 4).await;
+        let observing = async {
+            let mut log = log_client::LogClient::new(broker.channel.clone());
+            for _ in 0..30 {
+                let request = FetchRequest { topic: "t".repeat(20_000), ..Default::default() };
+                log.fetch(request).await.unwrap_err();
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            assert!(!unfinished.is_finished(), "other calls of its connection were arriving");
+            unfinished.await.unwrap().unwrap()
+        };
+        let response = tokio::select! {
+            _ = pool.acquire(None, pool.max_bytes()) => unreachable!("the reserve is taken"),
+            response = observing => response,
+        };
+        assert_eq!(Status::from_header_map(response.headers()).unwrap().code(), tonic::Code::Unavailable);
+        broker.close().await;
+    })
+    .await;
+}

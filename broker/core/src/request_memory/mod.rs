@@ -1,6 +1,5 @@
 //! Memory for requests and their responses, which all clients of a broker share. [`memory_pools`] defines the pools.
 
-mod per_connection;
 mod requests;
 mod responses;
 mod streams;

@@ -6,15 +6,13 @@
 //!
 //! Waiting connections get equal shares, so a flood that fills the pool hardly delays a client that sends little.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vltava_model::locking::MutexExt;
 
 use super::kib;
-use super::per_connection::PerConnection;
 use crate::fair_queue::FairQueue;
 
 /// The reserve is this fraction of the pool.
@@ -46,8 +44,6 @@ struct Shared {
     reserve: FairSemaphore,
     /// The part of `main` that is held by requests which have not arrived yet.
     partial_kib: AtomicUsize,
-    /// When a connection has stalled unless more arrives. Its calls share its link, so the progress of one counts for all.
-    deadlines: PerConnection<Mutex<Instant>>,
 }
 
 struct FairSemaphore {
@@ -88,7 +84,6 @@ impl RequestPool {
             main: FairSemaphore::new(all_kib - reserve_kib),
             reserve: FairSemaphore::new(reserve_kib),
             partial_kib: AtomicUsize::new(0),
-            deadlines: PerConnection::default(),
         }))
     }
 
@@ -103,8 +98,7 @@ impl RequestPool {
             main_kib: 0,
             reserved_kib: 0,
             is_partial: true,
-            received: 0,
-            deadline: None,
+            arrival: None,
         }
     }
 
@@ -148,10 +142,14 @@ pub struct RequestCharge {
     main_kib: usize,
     reserved_kib: usize,
     is_partial: bool,
-    /// At the last check.
-    received: usize,
     /// `None` until the first check after it has got memory, so that its own waits do not count.
-    deadline: Option<Arc<Mutex<Instant>>>,
+    arrival: Option<Arrival>,
+}
+
+struct Arrival {
+    received: usize,
+    /// When the connection has stalled unless more arrives.
+    deadline: Instant,
 }
 
 impl RequestCharge {
@@ -173,8 +171,8 @@ impl RequestCharge {
     }
 
     async fn extend(&mut self, capacity: usize) {
-        self.deadline = None;
-        let Shared { main, reserve, partial_kib, .. } = &*self.pool;
+        self.arrival = None;
+        let Shared { main, reserve, partial_kib } = &*self.pool;
         let held = self.main_kib;
         let more = kib(capacity.saturating_mul(self.factor)).saturating_sub(held);
         // A request that exceeds the reserve takes all of it, so only one at a time exceeds the pool.
@@ -199,22 +197,20 @@ impl RequestCharge {
         self.main_kib + self.reserved_kib
     }
 
-    /// Whether the request must be given up: its connection has stalled, while partial requests keep others waiting.
+    /// Whether the request must be given up: its connection has stalled, while partial requests keep others waiting. `received`
+    /// counts the connection's bytes from any origin.
     pub fn is_overdue(&mut self, received: usize) -> bool {
-        let Shared { main, reserve, partial_kib, deadlines } = &*self.pool;
-        let arrived = received.saturating_sub(std::mem::replace(&mut self.received, received));
-        if !self.is_partial || partial_kib.load(Ordering::Relaxed) < main.max_kib / 2 {
-            self.deadline = None;
-            return false;
-        }
         let now = Instant::now();
-        let shared = || deadlines.get_or_insert(self.connection, || Mutex::new(now + ARRIVAL_GRACE));
-        let mut deadline = self.deadline.get_or_insert_with(shared).locked();
+        let arrival = self.arrival.get_or_insert(Arrival { received, deadline: now + ARRIVAL_GRACE });
+        let arrived = received.saturating_sub(std::mem::replace(&mut arrival.received, received));
         let earned = Duration::from_secs(arrived as u64) / ARRIVAL_BYTES_PER_SECOND_MIN;
-        // An old debt is forgiven, so that a client that has resumed soon counts as progressing.
-        let debt = now.saturating_duration_since(*deadline).saturating_sub(ARRIVAL_GRACE);
-        *deadline = (*deadline + debt + earned).min(now + ARRIVAL_GRACE);
-        *deadline < now && reserve.waiting.waiters() > 0
+        // An old debt is forgiven, so that a client that has resumed soon counts as fast.
+        let debt = now.saturating_duration_since(arrival.deadline).saturating_sub(ARRIVAL_GRACE);
+        arrival.deadline = (arrival.deadline + debt + earned).min(now + ARRIVAL_GRACE);
+        self.is_partial
+            && arrival.deadline < now
+            && self.pool.partial_kib.load(Ordering::Relaxed) >= self.pool.main.max_kib / 2
+            && self.pool.reserve.waiting.waiters() > 0
     }
 
     pub fn mark_arrived(&mut self) {
@@ -280,28 +276,15 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_calls_of_a_slow_link_are_given_up_only_when_it_stalls() {
-        const FRAME_BYTES: usize = 16 << 10;
+    async fn a_link_of_256_kbit_per_second_has_not_stalled() {
         let pool = RequestPool::new(16 * MIB);
-        let mut calls = Vec::new();
-        for _ in 0..16 {
-            let mut charge = pool.begin(Some(1), MIB - 1, 1);
-            while !charge.is_whole() {
-                charge.grow(charge.capacity()).await;
-            }
-            calls.push(charge);
-        }
-        let mut waiting = Box::pin(pool.acquire(Some(2), MIB));
+        let mut requests = Vec::from_iter(std::iter::from_fn(|| partial(&pool, 8 * MIB, MIB)));
+        let mut waiting = Box::pin(pool.acquire(None, 3 * MIB));
         assert!((&mut waiting).now_or_never().is_none());
-        // At 256 kbit/s, each call gets a frame every 8 s.
-        let mut received = [0; 16];
-        for frame in 0..100 {
-            tokio::time::advance(ARRIVAL_GRACE / 2).await;
-            received[frame % calls.len()] += FRAME_BYTES;
-            assert!(!calls.iter_mut().zip(received).any(|(call, received)| call.is_overdue(received)));
+        for half_seconds in 0..100 {
+            tokio::time::advance(Duration::from_millis(500)).await;
+            assert!(!requests[0].is_overdue(half_seconds * 16_000));
         }
-        tokio::time::advance(2 * ARRIVAL_GRACE).await;
-        assert!(calls.iter_mut().zip(received).all(|(call, received)| call.is_overdue(received)));
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,14 +1,15 @@
 //! The pools for responses with records. A response never waits for those of another connection: it gets smaller instead.
 
-use super::per_connection::PerConnection;
-use super::streams::{ConnectionAccount, StreamMemory};
+use std::sync::Arc;
+
+use super::streams::{ConnectionAccount, ConnectionAccounts, StreamMemory};
 use super::{MemoryPermit, PermitPool};
 
 pub struct ResponseMemory {
     pub(super) unsent: PermitPool,
     /// What gRPC streams keep while their clients do not read them.
     pub(super) unread: PermitPool,
-    connections: PerConnection<ConnectionAccount>,
+    connections: ConnectionAccounts,
 }
 
 impl ResponseMemory {
@@ -16,7 +17,7 @@ impl ResponseMemory {
         Self {
             unsent: PermitPool::new(unsent_bytes),
             unread: PermitPool::new(unread_bytes),
-            connections: PerConnection::default(),
+            connections: ConnectionAccounts::default(),
         }
     }
 
@@ -32,8 +33,12 @@ impl ResponseMemory {
 
     /// The memory for the responses of one gRPC call. A call without a connection counts as one of its own.
     pub fn stream(&self, connection: Option<u64>) -> StreamMemory {
-        let new = || ConnectionAccount::new(self.unsent.permits.clone(), self.unread.permits.clone());
-        StreamMemory::new(self.connections.get_or_insert(connection, new))
+        let new =
+            || Arc::new(ConnectionAccount::new(self.unsent.permits.clone(), self.unread.permits.clone()));
+        StreamMemory::new(match connection {
+            Some(number) => self.connections.get_or_insert(number, new),
+            None => new(),
+        })
     }
 
     /// Reserves memory for records that a slow subscriber keeps for any time. It leaves half of the pool to unread

@@ -5,8 +5,9 @@
 //! stalled streams and the connection continues. A client that leaves one stream unread often leaves hundreds, so the
 //! next ones get less time.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, Semaphore};
@@ -28,6 +29,10 @@ const RESET_AFTER: Duration = Duration::from_secs(3);
 
 /// For how long one stream's stall also counts for the other stalled streams of its connection.
 const STALL_LIFETIME: Duration = Duration::from_secs(3);
+
+/// The connections that have open calls, by their numbers.
+#[derive(Default)]
+pub(super) struct ConnectionAccounts(Mutex<BTreeMap<u64, Weak<ConnectionAccount>>>);
 
 pub(super) struct ConnectionAccount {
     responses: Arc<Semaphore>,
@@ -69,6 +74,26 @@ impl ConnectionAccount {
         let mut longest = self.longest_stall.locked();
         longest.take_if(|it| it.length <= stall.length || stall.seen_at - it.seen_at > STALL_LIFETIME);
         longest.get_or_insert(stall).length
+    }
+}
+
+impl ConnectionAccounts {
+    pub fn get_or_insert(
+        &self,
+        number: u64,
+        new: impl FnOnce() -> Arc<ConnectionAccount>,
+    ) -> Arc<ConnectionAccount> {
+        let mut accounts = self.0.locked();
+        if let Some(account) = accounts.get(&number).and_then(Weak::upgrade) {
+            return account;
+        }
+        // Unused entries are removed only at certain sizes, so that the cost per call stays small.
+        if accounts.len().is_power_of_two() && !accounts.contains_key(&number) {
+            accounts.retain(|_, account| account.strong_count() > 0);
+        }
+        let account = new();
+        accounts.insert(number, Arc::downgrade(&account));
+        account
     }
 }
 
