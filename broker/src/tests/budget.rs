@@ -316,8 +316,9 @@ async fn an_unfinished_call_keeps_its_memory_until_its_whole_connection_stalls()
         let observing = async {
             let mut log = log_client::LogClient::new(broker.channel.clone());
             for _ in 0..30 {
-                let request = FetchRequest { topic: "t".repeat(20_000), ..Default::default() };
-                log.fetch(request).await.unwrap_err();
+                let mut request = Request::new(FetchRequest { topic: ORDERS.into(), ..Default::default() });
+                request.metadata_mut().insert("padding", "p".repeat(30_000).parse().unwrap());
+                log.fetch(request).await.unwrap();
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
             assert!(!unfinished.is_finished(), "other calls of its connection were arriving");
