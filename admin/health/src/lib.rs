@@ -215,18 +215,16 @@ impl Health {
         others.extend(snapshot.conditions().iter().filter_map(machines::halted_replicas));
         others.extend(snapshot.conditions().iter().flat_map(sign_on::problems));
         let brokers = brokers.map(|it| Count { healthy: it.healthy.saturating_sub(unreachable.len()), ..it });
-        let out_of_sync_remedy = links::out_of_sync_remedy(snapshot);
         let directories = value_or_problem(&snapshot.disks, "log directories", &mut others)
             .map(|disks| brokers::check_directories(disks, snapshot, &mut others));
         others.extend(snapshot.conditions.as_ref().err().map(|error| Problem::unknown(MACHINES, error)));
         let partitions = value_or_problem(&snapshot.topics, "partitions", &mut others).map(|topics| {
             partitions::Partitions::of(topics, &snapshot.moves, broker_racks.as_ref(), &unreachable)
         });
-        others.extend(
-            partitions
-                .iter()
-                .flat_map(|partitions| partitions.problems(&absent, out_of_sync_remedy.as_deref())),
-        );
+        others.extend(partitions.iter().flat_map(|partitions| {
+            let out_of_sync = partitions.iter().flat_map(|it| &it.missing).copied().collect();
+            partitions.problems(&absent, links::out_of_sync_remedy(snapshot, &out_of_sync).as_deref())
+        }));
         others.extend(snapshot.topics.as_ref().ok().and_then(|topics| restores::problem(topics)));
         let unconfirmed = clocks::unconfirmed_brokers(snapshot);
         let refusing = partitions.as_ref().map(|it| it.scheduled_on(&unconfirmed)).unwrap_or_default();

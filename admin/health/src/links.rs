@@ -62,36 +62,34 @@ pub(super) fn silent_brokers(snapshot: &ClusterSnapshot, unreachable: &Unreachab
     snapshot.conditions().iter().filter(|it| !is_explained(it.broker_id)).filter_map(problem).collect()
 }
 
-/// What to do about running replicas that are out of sync, if they will not simply catch up.
-pub(super) fn out_of_sync_remedy(snapshot: &ClusterSnapshot) -> Option<String> {
+/// What to do about the running brokers whose replicas are out of sync, if they will not simply catch up.
+pub(super) fn out_of_sync_remedy(snapshot: &ClusterSnapshot, out_of_sync: &BTreeSet<u32>) -> Option<String> {
     let unreachable: BTreeSet<u32> = unreachable(snapshot).into_keys().collect();
     if !unreachable.is_empty() {
         return Some(format!("repair the connections to {}", named_nodes("broker", &unreachable)));
     }
-    if let Some(broker) = snapshot.conditions().iter().find(|it| !it.halted_replicas.is_empty()) {
-        return Some(format!(
-            "release the halted replicas of broker {}; others catch up by themselves",
-            broker.broker_id
-        ));
-    }
-    if let Some(id) = snapshot.unregistered_replica() {
-        return Some(format!(
+    let of_broker = |broker: &BrokerCondition| {
+        let id = broker.broker_id;
+        if !broker.halted_replicas.is_empty() {
+            Some(format!("release the halted replicas of broker {id}"))
+        } else if broker.is_leaving_isr {
+            Some(format!(
+                "broker {id} was drained with --leave-isr, and rejoins after `vltava brokers drain {id} --undo`"
+            ))
+        } else {
+            let is_slow = broker.slow_directories.iter().any(is_lastingly_slow);
+            is_slow
+                .then(|| format!("the replicas on the slow disk of broker {id} rejoin when it has recovered"))
+        }
+    };
+    let unregistered = snapshot.unregistered_replica().map(|id| {
+        format!(
             "broker {id} has left the cluster: replace it with `vltava topics reassign TOPIC --partition N --to IDS`"
-        ));
-    }
-    if let Some(broker) =
-        snapshot.conditions().iter().find(|it| it.slow_directories.iter().any(is_lastingly_slow))
-    {
-        return Some(format!(
-            "the replicas on the slow disk of broker {} rejoin when it has recovered; others catch up by themselves",
-            broker.broker_id
-        ));
-    }
-    let id = snapshot.conditions().iter().find(|it| it.is_leaving_isr)?.broker_id;
-    Some(format!(
-        "broker {id} was drained with --leave-isr, and rejoins after `vltava brokers drain {id} --undo`; other \
-         replicas catch up by themselves"
-    ))
+        )
+    });
+    let brokers = snapshot.conditions().iter().filter(|it| out_of_sync.contains(&it.broker_id));
+    let remedies: Vec<_> = brokers.filter_map(of_broker).chain(unregistered).collect();
+    (!remedies.is_empty()).then(|| format!("{}; other replicas catch up by themselves", remedies.join("; ")))
 }
 
 /// One leader's measurement of a follower.

@@ -57,11 +57,18 @@ fn an_active_broker_that_does_not_answer_is_not_taken_for_healthy() {
 }
 
 #[test]
-fn the_remedy_for_replicas_that_are_out_of_sync_names_a_slow_disk() {
-    let remedy = |commit_ms| {
-        let snapshot = snapshot_with(|it| it.conditions_mut()[1].slow_directories = disk(commit_ms, 900));
-        crate::links::out_of_sync_remedy(&snapshot)
+fn the_remedy_for_replicas_that_are_out_of_sync_names_each_of_their_brokers_and_no_other() {
+    let remedy = |commit_ms, out_of_sync: &[u32]| {
+        let snapshot = snapshot_with(|it| {
+            it.conditions_mut()[1].slow_directories = disk(commit_ms, 900);
+            it.conditions_mut()[2].is_leaving_isr = true;
+        });
+        let text = crate::links::out_of_sync_remedy(&snapshot, &out_of_sync.iter().copied().collect());
+        ["slow disk of broker 2", "drain 3 --undo"]
+            .map(|part| text.as_ref().is_some_and(|it| it.contains(part)))
     };
-    assert_eq!(remedy(1), None);
-    assert!(remedy(600).is_some_and(|text| text.contains("slow disk of broker 2")));
+    assert_eq!(remedy(1, &[2]), [false, false]);
+    assert_eq!(remedy(600, &[2]), [true, false]);
+    assert_eq!(remedy(600, &[3]), [false, true]);
+    assert_eq!(remedy(600, &[2, 3]), [true, true]);
 }
