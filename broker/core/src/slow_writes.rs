@@ -44,6 +44,14 @@ pub struct WriteTimer {
     began: Instant,
 }
 
+impl WriteTimer {
+    /// For tests that send commands to a shard themselves.
+    pub fn unreported() -> Self {
+        let now = Instant::now();
+        SlowWrites::new(now).start_timer(now)
+    }
+}
+
 impl Drop for WriteTimer {
     fn drop(&mut self) {
         self.writes.slot(self.writes.second(self.began)).fetch_sub(1, Ordering::Relaxed);

@@ -57,7 +57,7 @@ async fn call_with_encoding(
     let request = tonic::codegen::http::Request::post(format!("/vltava.v1.{method}"))
         .header("content-type", "application/grpc")
         .header("grpc-encoding", encoding)
-        .body(tonic::body::Body::new(OneFrame(Some(framed.into()))))
+        .body(tonic::body::Body::new(OneFrame { data: Some(framed.into()), is_last: true }))
         .unwrap();
     let mut channel = broker.channel.clone();
     std::future::poll_fn(|context| tower_service::Service::poll_ready(&mut channel, context)).await.unwrap();
@@ -71,7 +71,11 @@ async fn call_with_encoding(
     Ok(responses.message().await?.unwrap())
 }
 
-struct OneFrame(Option<Bytes>);
+struct OneFrame {
+    data: Option<Bytes>,
+    /// Otherwise the body stalls after it.
+    is_last: bool,
+}
 
 impl http_body::Body for OneFrame {
     type Data = Bytes;
@@ -81,7 +85,10 @@ impl http_body::Body for OneFrame {
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        Poll::Ready(self.0.take().map(|bytes| Ok(Frame::data(bytes))))
+        match self.data.take() {
+            None if !self.is_last => Poll::Pending,
+            data => Poll::Ready(data.map(|bytes| Ok(Frame::data(bytes)))),
+        }
     }
 }
 
@@ -277,21 +284,6 @@ async fn hundreds_of_unread_streams_delay_a_fetch_only_once() {
     broker.close().await;
 }
 
-/// A body that stops after its first frame, without ending.
-struct Unfinished(Option<Bytes>);
-
-impl http_body::Body for Unfinished {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        _: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        self.0.take().map_or(Poll::Pending, |data| Poll::Ready(Some(Ok(Frame::data(data)))))
-    }
-}
-
 #[tokio::test]
 async fn an_unfinished_call_keeps_its_memory_until_its_whole_connection_stalls() {
     with_timeout(async {
@@ -300,7 +292,7 @@ async fn an_unfinished_call_keeps_its_memory_until_its_whole_connection_stalls()
         let prefix = [&[0_u8][..], &(BYTES as u32).to_be_bytes()[..], &[0; 1_000][..]].concat();
         let request = tonic::codegen::http::Request::post("/vltava.v1.Log/Append")
             .header("content-type", "application/grpc")
-            .body(tonic::body::Body::new(Unfinished(Some(prefix.into()))))
+            .body(tonic::body::Body::new(OneFrame { data: Some(prefix.into()), is_last: false }))
             .unwrap();
         let mut channel = broker.channel.clone();
         std::future::poll_fn(|context| tower_service::Service::poll_ready(&mut channel, context))

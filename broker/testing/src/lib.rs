@@ -249,7 +249,7 @@ pub async fn append(handle: &PartitionHandle, batch: Batch, origin: AppendOrigin
         deadline: Instant::now() + Duration::from_secs(20),
         expected_epoch: None,
         origin,
-        timer: None,
+        timer: vltava_broker_core::slow_writes::WriteTimer::unreported(),
         reply,
     };
     handle.send_waiting(Command::Produce(Box::new(request))).await;

@@ -330,7 +330,7 @@ async fn prepare(
         deadline: now + timeout,
         expected_epoch,
         origin,
-        timer: Some(state.slow_writes.start_timer(now)),
+        timer: state.slow_writes.start_timer(now),
         reply: sender,
     }));
     let is_fire_and_forget = append.acks == Acks::None;

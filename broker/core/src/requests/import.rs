@@ -25,13 +25,14 @@ pub struct PendingImport {
 /// Queues validated batches, each of which begins where the previous one ends. They are appended in the order of the
 /// calls. The topic's limits for sizes, keys and timestamps do not apply.
 pub async fn begin(
+    state: &BrokerState,
     handle: &PartitionHandle,
     origin: AppendOrigin,
     expected_epoch: Option<LeaderEpoch>,
     batches: Vec<Batch>,
 ) -> PendingImport {
     let partition = handle.partition();
-    let deadline = Instant::now() + REPLICATION_TIMEOUT;
+    let now = Instant::now();
     let count = batches.len();
     let mut replies = Vec::with_capacity(count);
     let mut requests = Vec::new();
@@ -43,10 +44,10 @@ pub async fn begin(
             partition,
             batch,
             acks: Acks::All,
-            deadline,
+            deadline: now + REPLICATION_TIMEOUT,
             expected_epoch,
             origin,
-            timer: None,
+            timer: state.slow_writes.start_timer(now),
             reply,
         });
         replies.push(replied);

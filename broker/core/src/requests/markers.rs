@@ -74,7 +74,7 @@ pub async fn begin(
         deadline: Instant::now() + timeout,
         expected_epoch,
         origin: AppendOrigin::Coordinator(end),
-        timer: None,
+        timer: state.slow_writes.start_timer(Instant::now()),
         reply,
     };
     handle.send_waiting(Command::Produce(Box::new(produce))).await;

@@ -90,8 +90,7 @@ pub struct Produce {
     /// The leader epoch that the client expects.
     pub expected_epoch: Option<LeaderEpoch>,
     pub origin: AppendOrigin,
-    /// `None` if health does not report its wait.
-    pub timer: Option<WriteTimer>,
+    pub timer: WriteTimer,
     /// The append continues even if the receiver is dropped.
     pub reply: oneshot::Sender<Result<ProduceAck, ProduceFailure>>,
 }

@@ -94,7 +94,9 @@ impl LocalLog {
                 .map(|header| u64::from(header.record_count))
                 .sum();
             let permits = (memory.clone(), self.link.budget.pending_batches.acquire(batches.len()).await);
-            let pending = import::begin(&self.handle, AppendOrigin::Mirror, Some(self.epoch), batches).await;
+            let pending =
+                import::begin(&self.state, &self.handle, AppendOrigin::Mirror, Some(self.epoch), batches)
+                    .await;
             let state = self.state.clone();
             let link = self.link.clone();
             self.appends.spawn(async move {
@@ -128,7 +130,7 @@ impl LocalLog {
             && skipped.end.since(skipped.start) <= BATCH_OFFSETS_MAX;
         for filler in fillers(skipped) {
             let end = filler.header().end_offset();
-            import::begin(&self.handle, AppendOrigin::Mirror, Some(self.epoch), vec![filler])
+            import::begin(&self.state, &self.handle, AppendOrigin::Mirror, Some(self.epoch), vec![filler])
                 .await
                 .wait(&self.state)
                 .await?;

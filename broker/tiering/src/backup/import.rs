@@ -45,7 +45,10 @@ pub async fn import_batches(
     let mut rest = &batches[..];
     while !rest.is_empty() {
         let (admitted, later) = rest.split_at(backpressure.admit(rest).await?);
-        import::begin(&handle, AppendOrigin::Restore, None, admitted.to_vec()).await.wait(state).await?;
+        import::begin(state, &handle, AppendOrigin::Restore, None, admitted.to_vec())
+            .await
+            .wait(state)
+            .await?;
         rest = later;
     }
     if request.log_start_offset > 0 {

@@ -52,7 +52,7 @@ enum PendingRequest {
         /// The batch's base offset; `None` if the state machine assigned none.
         appended_at: Option<Offset>,
         is_duplicate: bool,
-        _timer: Option<WriteTimer>,
+        _timer: WriteTimer,
     },
     Subscribe(Box<Subscribe>),
     Delete(oneshot::Sender<Result<Offset, ErrorCode>>),

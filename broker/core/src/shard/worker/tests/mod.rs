@@ -373,7 +373,7 @@ fn an_idle_log_keeps_no_batches_in_memory() {
         deadline,
         expected_epoch: None,
         origin: AppendOrigin::plain(),
-        timer: None,
+        timer: crate::slow_writes::WriteTimer::unreported(),
         reply,
     })));
     alone.wait_until_durable(1);

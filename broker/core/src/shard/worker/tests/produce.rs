@@ -71,7 +71,7 @@ impl Follower {
                 deadline,
                 expected_epoch,
                 origin,
-                timer: None,
+                timer: crate::slow_writes::WriteTimer::unreported(),
                 reply,
             };
             assert!(self.worker.shard.send(Command::Produce(Box::new(request))).is_ok());

@@ -37,7 +37,7 @@ fn commands_and_timers_run_during_a_hung_commit() {
             deadline: Instant::now() + timeout,
             expected_epoch: None,
             origin: AppendOrigin::plain(),
-            timer: None,
+            timer: crate::slow_writes::WriteTimer::unreported(),
             reply,
         };
         shard.send(Command::Produce(Box::new(request))).unwrap();
