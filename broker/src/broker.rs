@@ -116,7 +116,7 @@ impl Broker {
         let schema_registry = Arc::new(SchemaRegistry::new(state.clone()));
         let services = features::services(&state, schema_registry.clone());
         spawn(Box::pin(directory_upkeep::watch_failures(state.clone(), shards.clone())));
-        spawn(Box::pin(directory_upkeep::save_watermarks(state.clone())));
+        spawn(Box::pin(directory_upkeep::save_checkpoints(state.clone())));
         spawn(Box::pin(directory_upkeep::clean_up_replicas(state.clone())));
         spawn(Box::pin(disks::watch(state.clone())));
         spawn(Box::pin(disk_reports::run(state.clone())));

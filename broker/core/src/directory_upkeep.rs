@@ -8,9 +8,9 @@ use crate::shard::command::Command;
 use crate::shard::{MAINTENANCE_INTERVAL, Shards};
 use crate::state::BrokerState;
 
-/// Writes the high watermarks that the shards record during maintenance, the broker epoch and the metadata
-/// position. It is a task of its own, so that a slow disk does not delay maintenance.
-pub async fn save_watermarks(state: Arc<BrokerState>) {
+/// Writes the high watermarks and append times that the shards record during maintenance, the broker epoch and the metadata
+/// position. It is a task of its own, so that a slow disk does not block the shards.
+pub async fn save_checkpoints(state: Arc<BrokerState>) {
     loop {
         // At the pace of maintenance it would write the previous round's values. Unchanged ones are not written.
         vltava_threads::next_tick(MAINTENANCE_INTERVAL / 5).await;
@@ -18,6 +18,7 @@ pub async fn save_watermarks(state: Arc<BrokerState>) {
         let save = move || {
             state.directories.save_watermarks();
             state.store_evidence(&state.image());
+            state.directories.save_last_appends();
         };
         vltava_threads::joined(vltava_threads::offload_waiting(save)).await;
     }

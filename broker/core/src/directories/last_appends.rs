@@ -3,6 +3,8 @@
 //!
 //! Knows its file, not how reliable the time is.
 
+use std::sync::atomic::Ordering;
+
 use bytes::{Buf, BufMut};
 use vltava_commitlog::log::LastAppend;
 use vltava_model::{DirectoryId, LeaderEpoch, Offset, TopicPartition};
@@ -33,11 +35,17 @@ impl CheckpointEntry for LastAppend {
 }
 
 impl Directories {
-    /// Records the last append of each log, and writes the checkpoints that changed.
-    pub fn save_last_appends(&self, appends: &[(DirectoryId, TopicPartition, LastAppend)]) {
-        for (id, partition, last) in appends {
-            self.get(*id).appends.set(*partition, *last);
+    pub fn record_last_append(&self, id: DirectoryId, partition: TopicPartition, last: LastAppend) {
+        let directory = self.get(id);
+        directory.appends.set(partition, last);
+        directory.has_unsaved_appends.store(true, Ordering::Release);
+    }
+
+    /// Writes the checkpoints that have changed. It waits for the disks, so no shard may call it.
+    pub fn save_last_appends(&self) {
+        let unsaved = self.all.values().filter(|it| it.has_unsaved_appends.swap(false, Ordering::Acquire));
+        if unsaved.count() > 0 {
+            self.save_checkpoints(|directory| &directory.appends);
         }
-        self.save_checkpoints(|directory| &directory.appends);
     }
 }

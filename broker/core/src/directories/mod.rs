@@ -56,6 +56,7 @@ struct Directory {
     synced: Arc<SyncedOffsets>,
     points: Arc<SharedRecoveryPoints>,
     appends: PartitionCheckpoint<LastAppend>,
+    has_unsaved_appends: AtomicBool,
     watermarks: Arc<PartitionCheckpoint<StoredOffsets>>,
     /// The broker epoch of the previous process, if it shut down cleanly.
     clean_epoch: Option<BrokerEpoch>,
@@ -286,6 +287,8 @@ impl Directories {
     /// Closes the journals and writes the clean-shutdown markers. All opened logs must be closed by now.
     pub fn close(&self, epoch: Option<BrokerEpoch>) {
         self.save_watermarks();
+        // Also if a write is in progress, which this waits for.
+        self.save_checkpoints(|directory| &directory.appends);
         for (id, directory) in &self.all {
             let Some(journal) = lock(&directory.journal).take() else { continue };
             let Some(journal) = Arc::into_inner(journal) else {

@@ -195,6 +195,7 @@ impl Directories {
             storage: storage.clone(),
             clean_epoch: handle.clean_shutdown_epoch(),
             are_logs_closed: matches!(handle.last_shutdown(), LastShutdown::Clean(_)),
+            has_unsaved_appends: AtomicBool::new(false),
             has_left_logs: AtomicBool::new(false),
             unopened: Mutex::new(unopened),
             replay: Mutex::default(),

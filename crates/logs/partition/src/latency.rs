@@ -15,6 +15,9 @@ use crate::remote::REPORT_DELAY;
 /// It is smaller than [`FAR_SLOWER`], so that a replica near that limit does not leave and return again and again.
 const STILL_SLOWER: u32 = 4;
 
+/// A member whose commits take less stays. It is above [`DiskLatency::SLOW`], below which one returns, for the same reason.
+const LEAVING_LATENCY: Duration = Duration::from_millis(250);
+
 /// What a broker knows about the disks of the cluster, its own included.
 #[derive(Clone, Default, Debug)]
 pub struct DiskLatencies {
@@ -67,7 +70,7 @@ impl Leader {
     /// Whether a member's disk is lastingly far slower than those of enough other members.
     pub(crate) fn is_far_slower(&self, ctx: &Context, node: NodeId) -> bool {
         let shortest = self.latency(ctx, node).shortest;
-        shortest >= DiskLatency::SLOW
+        shortest >= LEAVING_LATENCY
             && self.can_spare_with_rack(ctx, node, &|member| {
                 self.known_latency(ctx, member).is_some_and(|other| FAR_SLOWER * other.longest <= shortest)
             })

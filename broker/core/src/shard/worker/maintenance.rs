@@ -141,7 +141,7 @@ impl Worker {
         }
         if pass.has_retention {
             self.count_producers();
-            self.save_last_appends();
+            self.record_last_appends();
         }
         // Retention may have freed enough space.
         self.retry_open();
@@ -154,15 +154,15 @@ impl Worker {
     }
 
     /// Lets idle logs age even if the node restarts often. Skipped while the time is uncertain.
-    fn save_last_appends(&mut self) {
+    fn record_last_appends(&mut self) {
         if self.state.clock.certain_ms().is_err() {
             return;
         }
-        let last = |(of, replica): (&TopicPartition, &mut Replica)| {
-            Some((replica.directory(), *of, replica.log().last_append()?))
-        };
-        let appends: Vec<_> = self.replicas.iter_mut().filter_map(last).collect();
-        self.state.directories.save_last_appends(&appends);
+        for (partition, replica) in &mut self.replicas {
+            if let Some(last) = replica.log().last_append() {
+                self.state.directories.record_last_append(replica.directory(), *partition, last);
+            }
+        }
     }
 
     /// Closes all logs, starting with those whose records are not journaled. The journaled ones are closed
@@ -170,7 +170,7 @@ impl Worker {
     pub(super) fn close(&mut self) {
         self.leave_swaps_undecided();
         self.save_points();
-        self.save_last_appends();
+        self.record_last_appends();
         let until = Instant::now() + CLOSE_BUDGET;
         let mut all: Vec<_> =
             self.replicas.iter().map(|(of, replica)| (is_journaled(replica), *of)).collect();

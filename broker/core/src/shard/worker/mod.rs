@@ -419,6 +419,8 @@ impl Worker {
                 }
             }
             Command::Assign { mut partitions, done } => {
+                // A broker reports its disks before it is unfenced. With older latencies, a slow one would rejoin.
+                self.resources.latencies_expire_at = Time::new(Duration::ZERO);
                 self.finish_log_changes();
                 partitions.iter_mut().for_each(|assign| self.finish_swap(assign));
                 partitions.retain(|assign| !self.paused.contains_key(&assign.partition));

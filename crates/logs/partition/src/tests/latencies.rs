@@ -102,6 +102,7 @@ fn a_far_slower_replica_leaves_only_if_the_isr_and_its_rack_can_spare_it() {
     assert_eq!(isr([fast, fast, slow], |_| ()), Some(vec![1, 2]));
     assert_eq!(isr([slow, fast, fast], |_| ()), Some(vec![2, 3]));
     assert_eq!(isr([fast, fast, (1, 800)], |_| ()), None, "one delay is no lasting slowness");
+    assert_eq!(isr([fast, fast, (210, 420)], |_| ()), None, "it would soon be fast enough to return");
     assert_eq!(isr([fast, (1, 100), slow], |_| ()), None, "it is not far slower than node 2");
     assert_eq!(isr([fast, slow, slow], |it| it.min_insync = 1), None, "two members remain");
     assert_eq!(isr([fast, fast, slow], |it| it.min_insync = 3), None);

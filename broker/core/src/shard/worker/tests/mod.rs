@@ -460,3 +460,18 @@ fn a_leader_without_its_manifest_does_not_take_expired_records_for_the_log_start
     leader.shared.tier().forget();
     assert_eq!(leader.shared.known_log_start(), None);
 }
+
+#[test]
+fn an_assignment_is_applied_with_the_latencies_that_were_reported_before_it() {
+    use vltava_proto::v1::{BrokerDisks, DiskLatency};
+    let mut follower = Follower::new(1);
+    follower.assign(1);
+    // However long this test takes, time alone does not refresh them.
+    follower.worker.resources.latencies_expire_at = Time::new(Duration::from_hours(1));
+    let directory = DirectoryId::new(2);
+    let disks = vec![DiskLatency { directory_id: directory.to_wire(), shortest_ms: 0, longest_ms: 3_000 }];
+    let report = BrokerDisks { broker_id: LEADER.get(), disks };
+    follower.worker.state.peer_disks.update(&[report], Instant::now(), |_| true);
+    follower.assign(2);
+    assert!(follower.worker.resources.latencies.disks.contains_key(&directory));
+}

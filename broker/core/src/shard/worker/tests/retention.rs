@@ -79,3 +79,19 @@ fn an_idle_compacted_topic_is_rolled_after_its_maximum_lag() {
         [2, 1, 1]
     );
 }
+
+#[test]
+fn a_shard_leaves_the_fsyncs_of_append_times_to_another_thread() {
+    let mut alone = Follower::new(1);
+    alone.worker.state.clock.update(ME, &[], 1);
+    alone.config.min_insync_replicas = 1;
+    alone.assign_led_by(ME, vec![ME], 1);
+    alone.produce(&[None]);
+    alone.wait_until_durable(1);
+    let path = std::path::Path::new(DIR).join("last-append-checkpoint");
+    let is_saved = |alone: &Follower| vltava_storage::Storage::open(&alone.storage, &path).is_ok();
+    alone.take(Command::Maintain { retention: true });
+    assert!(!is_saved(&alone));
+    alone.worker.state.directories.save_last_appends();
+    assert!(is_saved(&alone));
+}
