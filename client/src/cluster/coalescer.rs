@@ -18,7 +18,7 @@ use super::metadata_request::fetch_metadata;
 use crate::leader_timeout::{self, SLOW_RESPONSE};
 
 /// Topics per request, so that the response fits into one message.
-const TOPICS_MAX: usize = 1_000;
+pub(super) const TOPICS_MAX: usize = 1_000;
 
 /// Which brokers a request goes to.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]

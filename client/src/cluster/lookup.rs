@@ -1,5 +1,6 @@
 //! Metadata requests: hedged over several brokers, and retried while none has current metadata.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use vltava_model::ErrorCode;
 use vltava_proto::v1::{MetadataRequest, MetadataResponse, TopicMetadata};
 
 use super::Client;
-use super::coalescer::RequestTarget;
+use super::coalescer::{RequestTarget, TOPICS_MAX};
 use super::metadata_request::fetch_metadata;
 use crate::backoff::Backoff;
 use crate::error::ClientError;
@@ -95,27 +96,22 @@ impl Client {
         let request = MetadataRequest { topics: topics.to_vec(), brokers_only: false };
         let mut selector = MetadataSelector::new(self.cache().metadata_offset, topics);
         let mut others = addresses.into_iter();
-        let mut next_at = Instant::now();
         let mut in_flight = tokio::task::JoinSet::new();
         let mut until = None;
         loop {
+            if let Some(address) = others.next() {
+                in_flight.spawn(fetch_metadata(self.clone(), address, request.clone()));
+            }
             let response = tokio::select! {
                 Some(response) = in_flight.join_next() => response,
-                () = tokio::time::sleep_until(next_at), if others.len() > 0 => {
-                    if let Some(address) = others.next() {
-                        in_flight.spawn(fetch_metadata(self.clone(), address, request.clone()));
-                    }
-                    next_at = Instant::now() + HEDGE_DELAY;
-                    continue;
-                }
-                () = tokio::time::sleep_until(until.unwrap_or(next_at)), if until.is_some() && !in_flight.is_empty() => break,
+                () = tokio::time::sleep(HEDGE_DELAY), if others.len() > 0 => continue,
+                () = tokio::time::sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() && !in_flight.is_empty() => break,
                 else => break,
             };
             if let Some(best) = response.ok().and_then(|response| selector.offer(response)) {
                 self.update_metadata(&best);
                 return Ok(best);
             }
-            next_at = Instant::now();
             if selector.has_fallback() {
                 // With a fallback at hand, don't wait for an unresponsive broker's full timeout.
                 until.get_or_insert_with(|| Instant::now() + SLOW_RESPONSE);
@@ -143,28 +139,47 @@ impl Client {
     /// # Errors
     /// As [`Self::topic`].
     pub async fn refresh_topic(&self, name: &str) -> Result<Arc<TopicMetadata>, ClientError> {
-        let deadline = Instant::now() + LOOKUP_TIMEOUT.min(self.request_timeout());
-        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
-        let wait = self.wait_for(format!("looking up topic '{name}'"));
-        let response = loop {
-            match self.refresh(&[name.to_owned()]).await {
-                Err(error) if error.code() == ErrorCode::BrokerNotAvailable && Instant::now() < deadline => {
-                    wait.because(&error);
-                    backoff.wait().await;
-                }
-                response => break response?,
-            }
-        };
-        let topic = response.topics.into_iter().find(|topic| topic.name == name);
-        match topic {
-            Some(topic) => match topic.error {
-                None => Ok(Arc::new(topic)),
-                Some(error) => Err(error.into()),
-            },
+        self.refresh_topics(&[name.to_owned()]).await?.remove(0)
+    }
+
+    /// Like [`Self::refresh_topic`] for many topics, which share requests. The results are in the order of the names.
+    ///
+    /// # Errors
+    /// When no broker responds, or none has current metadata.
+    pub async fn refresh_topics(
+        &self,
+        names: &[String],
+    ) -> Result<Vec<Result<Arc<TopicMetadata>, ClientError>>, ClientError> {
+        let mut found = HashMap::new();
+        for names in names.chunks(TOPICS_MAX) {
+            let topics = self.refresh_until_current(names).await?.topics;
+            found.extend(topics.into_iter().map(|topic| (topic.name.clone(), Arc::new(topic))));
+        }
+        let result = |name: &String| match found.get(name) {
+            Some(topic) => topic.error.clone().map_or_else(|| Ok(topic.clone()), |error| Err(error.into())),
             None => Err(ClientError::new(
                 ErrorCode::UnknownTopicOrPartition,
                 format!("no topic is named '{name}'"),
             )),
+        };
+        Ok(names.iter().map(result).collect())
+    }
+
+    async fn refresh_until_current(&self, names: &[String]) -> Result<MetadataResponse, ClientError> {
+        let deadline = Instant::now() + LOOKUP_TIMEOUT.min(self.request_timeout());
+        let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+        let wait = self.wait_for(match names {
+            [name] => format!("looking up topic '{name}'"),
+            _ => format!("looking up {} topics", names.len()),
+        });
+        loop {
+            match self.refresh(names).await {
+                Err(error) if error.code() == ErrorCode::BrokerNotAvailable && Instant::now() < deadline => {
+                    wait.because(&error);
+                    backoff.wait().await;
+                }
+                response => return response,
+            }
         }
     }
 }

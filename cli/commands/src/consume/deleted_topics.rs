@@ -55,8 +55,9 @@ impl DeletedTopics {
             return Ok(returned);
         }
         let names: BTreeSet<String> = self.waiting.keys().map(|name| name.topic.clone()).collect();
-        for topic in names {
-            let topic = match self.client.refresh_topic(&topic).await {
+        let topics = self.client.refresh_topics(&Vec::from_iter(names)).await;
+        for topic in topics.unwrap_or_else(|error| vec![Err(error)]) {
+            let topic = match topic {
                 // The topic is still missing, or the cluster is unreachable. The wait stays visible in both cases.
                 Err(error) if error.is_retriable() => continue,
                 result => result?,

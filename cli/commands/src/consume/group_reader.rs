@@ -43,9 +43,9 @@ pub async fn run(
     format: RecordFormat,
     signals: &Signals,
 ) -> CliResult {
-    for topic in &options.topics {
+    for topic in client.refresh_topics(&options.topics).await? {
         // A group would wait for a topic that does not exist: report it instead, as the name may be mistyped.
-        client.topic(topic).await?;
+        topic?;
     }
     let consumer_options = ConsumerOptions {
         // When retention has deleted records that the group has not read, continue with the oldest ones.

@@ -201,9 +201,8 @@ pub fn discover_partitions(client: &Client, topics: &[String]) -> mpsc::Receiver
     tokio::spawn(async move {
         while !sender.is_closed() {
             tokio::time::sleep(DISCOVERY_INTERVAL).await;
-            for topic in &topics {
-                // Errors are reported by the consumer that reads the topic's partitions.
-                let Ok(known) = client.refresh_topic(topic).await else { continue };
+            // Errors are reported by the consumer that reads the topic's partitions.
+            for known in client.refresh_topics(&topics).await.into_iter().flatten().flatten() {
                 if sender.send(known).await.is_err() {
                     return;
                 }

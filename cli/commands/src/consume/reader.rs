@@ -186,8 +186,9 @@ impl RecordReader {
 
     async fn begin(&mut self) -> CliResult {
         self.check_end_time();
-        for topic in self.options.topics.clone() {
-            let known = self.client.topic(&topic).await?;
+        for known in self.client.refresh_topics(&self.options.topics).await? {
+            let known = known?;
+            let topic = &known.name;
             self.deleted.remember(&known);
             let all: Vec<u32> = known.partitions.iter().map(|partition| partition.partition).collect();
             if let Some(missing) = self.options.partitions.iter().find(|wanted| !all.contains(wanted)) {

@@ -61,9 +61,9 @@ pub async fn run(
 }
 
 async fn prepare(options: &ShareReadOptions, client: &Client, context: &Context) -> CliResult {
-    for topic in &options.topics {
+    for topic in client.refresh_topics(&options.topics).await? {
         // A group would wait for a topic that does not exist: report it instead, as the name may be mistyped.
-        client.topic(topic).await?;
+        topic?;
     }
     if options.from_beginning {
         let admin = client::admin_of(client.clone(), context);

@@ -1,6 +1,9 @@
 //! `vltava groups delete-offsets` and `vltava groups delete`.
 
+use std::collections::HashSet;
+
 use clap::Args;
+use futures_util::{StreamExt, stream};
 use serde::Serialize;
 
 use super::partition_selection::{self, PartitionSelection};
@@ -9,6 +12,8 @@ use crate::context::Context;
 use crate::exit::{CliError, CliResult, Failure};
 use crate::output;
 use crate::text::one_line;
+
+const CONCURRENT_DELETIONS: usize = 64;
 
 /// Delete committed offsets of a group
 #[derive(Args, Debug)]
@@ -85,8 +90,16 @@ pub struct DeleteArgs {
 pub async fn run(args: DeleteArgs, context: &Context) -> CliResult {
     let admin = client::admin(context)?;
     let (mut errors, mut deleted) = (FirstError::default(), Vec::new());
-    for group in args.groups {
-        match admin.delete_group(&group).await.map_err(CliError::from) {
+    let mut named = HashSet::new();
+    let deletions = args
+        .groups
+        .into_iter()
+        .filter(|group| named.insert(group.clone()))
+        .map(|group| async { (admin.delete_group(&group).await, group) });
+    for (result, group) in
+        stream::iter(Vec::from_iter(deletions)).buffered(CONCURRENT_DELETIONS).collect::<Vec<_>>().await
+    {
+        match result.map_err(CliError::from) {
             Ok(()) => deleted.push(group),
             Err(error) if error.failure() == Failure::NotFound && args.if_exists => {}
             Err(error) => errors.add(error),
