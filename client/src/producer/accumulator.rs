@@ -87,6 +87,7 @@ struct AccumulatorState {
     ready: VecDeque<BufferedBatch>,
     /// Batches that the sender has taken and not completed.
     incomplete: usize,
+    is_open_due: bool,
     is_flushing: bool,
     is_closed: bool,
 }
@@ -187,7 +188,7 @@ impl Accumulator {
         if batches.ready.is_empty() {
             let due = batches.open.as_ref().map(|open| {
                 let is_full = open.builder.encoded_len_estimate() >= self.batch_size.load(Ordering::Relaxed);
-                if is_full || batches.is_flushing || batches.is_closed {
+                if is_full || batches.is_open_due || batches.is_flushing || batches.is_closed {
                     Instant::now()
                 } else {
                     // Lingering must leave time for delivery.
@@ -282,6 +283,14 @@ impl Accumulator {
         self.wakeup.notify_one();
     }
 
+    /// Unlike [`Self::flush`], it lets later batches linger again. The open batch takes records until it is sent.
+    pub(super) fn end_linger(&self) {
+        let mut batches = self.batches();
+        if batches.open.is_some() && !std::mem::replace(&mut batches.is_open_due, true) {
+            self.wakeup.notify_one();
+        }
+    }
+
     /// Rejects further records. Buffered ones are still sent.
     pub(super) fn close(&self) {
         self.batches().is_closed = true;
@@ -307,6 +316,7 @@ impl Accumulator {
 
 impl AccumulatorState {
     fn close_open(&mut self) {
+        self.is_open_due = false;
         if let Some(open) = self.open.take() {
             self.last_bytes = open.builder.encoded_len_estimate();
             self.ready.push_back(open);
@@ -321,4 +331,28 @@ impl AccumulatorState {
 fn now_ms() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    #[test]
+    fn a_batch_whose_linger_has_ended_fills_until_it_is_taken_and_the_next_one_lingers() {
+        let options = ProducerOptions { linger: Duration::from_secs(3_600), ..ProducerOptions::default() };
+        let (accumulator, memory) = (Accumulator::new(options.into()), Arc::new(Semaphore::new(100)));
+        let append = || {
+            let permit = memory.clone().try_acquire_owned().unwrap();
+            let done = Completion::Callback(Box::new(|_| ()));
+            assert!(accumulator.append(&Record::new("t"), done, permit).is_ok());
+        };
+        append();
+        accumulator.end_linger();
+        append();
+        assert!(matches!(accumulator.next(), NextBatch::Batch(batch) if batch.completions.len() == 2));
+        append();
+        assert!(matches!(accumulator.next(), NextBatch::Wait(Some(_))));
+    }
 }

@@ -481,6 +481,13 @@ impl Producer {
         accumulator.clone()
     }
 
+    /// Ends the lingering of the records that are buffered now, and does not wait for their results. With a long `linger`, call
+    /// it when no more records are at hand.
+    pub fn send_buffered(&self) {
+        let accumulators = self.inner.open().all();
+        accumulators.iter().for_each(|accumulator| accumulator.end_linger());
+    }
+
     /// Sends all buffered records without lingering, and waits until each has succeeded or failed. Failures
     /// are reported only through each record's [`Delivery`] or callback.
     ///

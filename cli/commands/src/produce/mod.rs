@@ -18,7 +18,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
-use vltava_client::{Producer, Record};
+use tokio::time::{Instant, sleep_until};
+use vltava_client::{Producer, ProducerOptions, Record};
 use vltava_model::PartitionIndex;
 use vltava_model::batch::RecordHeader;
 
@@ -202,8 +203,9 @@ pub async fn run(args: ProduceArgs, context: &Context) -> CliResult {
         let unit = if args.input == InputKind::Whole { "The whole input" } else { "A line" };
         eprintln!("{unit} is a record; Ctrl-D ends.");
     }
-    let producer =
-        args.batching.producer(client, client::limit_timeouts(context, args.batching.options(args.acks)));
+    let options =
+        ProducerOptions { linger: args.batching.backlog_linger(), ..args.batching.options(args.acks) };
+    let producer = args.batching.producer(client, client::limit_timeouts(context, options));
     let kind = match args.input {
         InputKind::Text | InputKind::Json => LineKind::Text,
         InputKind::Bytes => LineKind::Bytes,
@@ -246,9 +248,11 @@ async fn send_all(
 ) -> CliResult {
     let format = args.line_format();
     let (mut number, mut left_out, mut is_stopped) = (0_u64, 0_u64, false);
+    let mut send_at = None;
     loop {
         let block = tokio::select! {
-            block = input.next() => block,
+            // Batches are cut short only if no input is at hand.
+            biased;
             signal = signals.first(), if !is_stopped => {
                 is_stopped = true;
                 input.stop();
@@ -256,7 +260,14 @@ async fn send_all(
                 continue;
             }
             () = counter.wait_for_failure() => None,
+            block = input.next() => block,
+            () = sleep_until(send_at.unwrap_or_else(Instant::now)), if send_at.is_some() => {
+                send_at = None;
+                producer.send_buffered();
+                continue;
+            }
         };
+        send_at.get_or_insert_with(|| Instant::now() + args.batching.linger());
         let Some(block) = block else { break };
         let block = block.map_err(|error| {
             CliError::failed(format!("the input cannot be read after line {number}: {error}"))

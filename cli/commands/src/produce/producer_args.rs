@@ -9,6 +9,8 @@ use vltava_client::{Client, Producer, ProducerOptions};
 use vltava_node::config::{parse_duration, parse_size};
 
 const DEFAULT_BATCH_SIZE: usize = 64 * 1024;
+const DEFAULT_LINGER: Duration = Duration::from_millis(5);
+const DEFAULT_BACKLOG_LINGER: Duration = Duration::from_millis(100);
 
 #[derive(Args, Clone, Debug)]
 pub struct ProducerArgs {
@@ -16,9 +18,9 @@ pub struct ProducerArgs {
     #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     pub batch_size: Option<u64>,
 
-    /// Maximum time to wait for a batch to fill, in milliseconds
-    #[arg(long, value_name = "MS", default_value = "5", value_parser = parse_duration)]
-    pub linger_ms: Duration,
+    /// Maximum time to wait for a batch to fill, in milliseconds [default: 5, or 100 while `produce` has more input at hand]
+    #[arg(long, value_name = "MS", value_parser = parse_duration)]
+    pub linger_ms: Option<Duration>,
 
     /// Compression codec
     #[arg(long, alias = "compression-codec", value_enum, default_value_t)]
@@ -81,6 +83,15 @@ impl From<Compression> for vltava_client::Compression {
 }
 
 impl ProducerArgs {
+    pub fn linger(&self) -> Duration {
+        self.linger_ms.unwrap_or(DEFAULT_LINGER)
+    }
+
+    /// For input that needs no waiting. Spread over many partitions, its batches would otherwise have a few records each.
+    pub fn backlog_linger(&self) -> Duration {
+        self.linger_ms.unwrap_or(DEFAULT_BACKLOG_LINGER)
+    }
+
     /// A producer whose batches grow under a backlog, unless `--batch-size` is given.
     pub fn producer(&self, client: Client, options: ProducerOptions) -> Producer {
         let max_batch_size =
@@ -105,7 +116,7 @@ impl ProducerArgs {
             // Without acknowledgements there are no retries.
             idempotence: !self.no_idempotence && acks != Acks::None,
             batch_size,
-            linger: self.linger_ms,
+            linger: self.linger(),
             compression: self.compression.into(),
             buffer_memory: defaults.buffer_memory.max(batch_size.saturating_mul(8)),
             max_request_size: bytes(self.max_request_size),
