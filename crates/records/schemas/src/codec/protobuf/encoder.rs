@@ -1,7 +1,7 @@
 //! JSON as Protobuf. Fields are written in the order of their numbers and without implicit defaults, as generated code does,
 //! so that a key goes to the same partition as it would from an application.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use prost_reflect::prost::encoding::{WireType, encode_key, encode_varint};
 use prost_reflect::{FieldDescriptor, Kind, MessageDescriptor};
@@ -22,6 +22,24 @@ pub struct Encoder {
     /// The position of the message in the file and in each enclosing message. An imported message has none.
     indexes: Option<Vec<usize>>,
     facts: SourceFacts,
+    /// By the full names of the messages.
+    fields: HashMap<String, FieldIndex>,
+}
+
+/// Spares a record the search through all fields of its message.
+struct FieldIndex {
+    by_json_name: HashMap<String, FieldDescriptor>,
+    required: Vec<FieldDescriptor>,
+}
+
+impl FieldIndex {
+    fn of(message: &MessageDescriptor, facts: &SourceFacts) -> Self {
+        let mut by_json_name = HashMap::new();
+        for field in message.fields() {
+            by_json_name.entry(json_name(field.name())).or_insert(field);
+        }
+        Self { by_json_name, required: message.fields().filter(|field| facts.is_required(field)).collect() }
+    }
 }
 
 /// What fields and extensions have in common.
@@ -50,7 +68,9 @@ impl Encoder {
                 .position(|child| child == *inner),
             None => file.messages().position(|other| other == *inner),
         });
-        Ok(Self { message, indexes: indexes.collect(), facts })
+        let messages = file.parent_pool().all_messages();
+        let fields = messages.map(|it| (it.full_name().to_owned(), FieldIndex::of(&it, &facts))).collect();
+        Ok(Self { message, indexes: indexes.collect(), facts, fields })
     }
 
     pub fn encode(&self, value: &Json, has_prefix: bool, out: &mut Vec<u8>) -> Result<(), EncodeError> {
@@ -121,8 +141,10 @@ impl Encoder {
     ) -> Result<Vec<u8>, EncodeError> {
         let mut encoded = BTreeMap::new();
         let mut oneofs = BTreeMap::new();
+        let index = &self.fields[message.full_name()];
         for (name, member) in expect(value, "an object", Json::as_object)? {
-            let slot = self.find_slot(message, name).ok_or_else(|| unknown_field(message).in_field(name))?;
+            let slot =
+                self.find_slot(message, index, name).ok_or_else(|| unknown_field(message).in_field(name))?;
             if *member == Json::Null && (slot.is_list || !has_null(&slot.kind)) {
                 continue;
             }
@@ -136,18 +158,14 @@ impl Encoder {
                 return Err(EncodeError::new("it is also set under its other name").in_field(name));
             }
         }
-        match message.fields().find(|field| {
-            self.facts.is_required(field) && !encoded.contains_key(&self.facts.wire_number(field))
-        }) {
+        match index.required.iter().find(|field| !encoded.contains_key(&self.facts.wire_number(field))) {
             Some(field) => Err(EncodeError::new("it is required").in_field(field.name())),
             None => Ok(encoded.into_values().flatten().collect()),
         }
     }
 
-    fn find_slot(&self, message: &MessageDescriptor, name: &str) -> Option<Slot> {
-        let field = message
-            .get_field_by_name(name)
-            .or_else(|| message.fields().find(|field| json_name(field.name()) == name));
+    fn find_slot(&self, message: &MessageDescriptor, index: &FieldIndex, name: &str) -> Option<Slot> {
+        let field = message.get_field_by_name(name).or_else(|| index.by_json_name.get(name).cloned());
         if let Some(field) = field {
             return Some(self.slot(&field));
         }
