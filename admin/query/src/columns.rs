@@ -7,12 +7,13 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use rusqlite::types::{Value, ValueRef};
-use vltava_filter::json::{self, Scalar};
+use vltava_filter::Members;
+use vltava_filter::json::{self, Lookup, Scalar};
 use vltava_model::value_types::ValueType;
 
 use crate::number_paths::NumberPaths;
 use crate::sample::{Profile, Sample};
-use crate::source::{Part, RecordPath, Row};
+use crate::source::{Part, Row};
 use crate::statement::{QueryError, Run};
 use crate::time_paths::TimePaths;
 use crate::{conversions, decimals, join_keys, math, text, times};
@@ -62,6 +63,8 @@ pub struct Topic {
     pub sample: Sample,
     /// Excludes the join keys, which follow in the same order.
     pub columns: Vec<Column>,
+    /// The names of the fields among them.
+    pub members: Members,
     pub time_paths: TimePaths,
     pub number_paths: NumberPaths,
 }
@@ -88,13 +91,22 @@ impl Topic {
             spellings.iter().map(|name| name.to_ascii_lowercase()).collect();
         // SQL ignores the case of names, so of `id` and `ID`, the statement's own spelling wins.
         let fields = sample.fields().filter(|name| spellings.contains(*name)).chain(sample.fields());
-        for name in fields.filter(|name| undeclared.remove(&name.to_ascii_lowercase())).take(FIELDS_MAX) {
-            columns.push(Column::Field {
-                name: name.clone(),
-                profile: sample.profile(&RecordPath::new(Part::Value, vec![name.clone()]))?,
-            });
-        }
-        Ok(Self { sample, columns, time_paths: TimePaths::default(), number_paths: NumberPaths::default() })
+        let names: Vec<_> = fields
+            .filter(|name| undeclared.remove(&name.to_ascii_lowercase()))
+            .take(FIELDS_MAX)
+            .cloned()
+            .collect();
+        let members = Members::new(names.clone());
+        let profiles = sample.field_profiles(&names, &members)?;
+        columns
+            .extend(names.into_iter().zip(profiles).map(|(name, profile)| Column::Field { name, profile }));
+        Ok(Self {
+            sample,
+            columns,
+            members,
+            time_paths: TimePaths::default(),
+            number_paths: NumberPaths::default(),
+        })
     }
 
     pub fn declaration(&self) -> String {
@@ -127,9 +139,18 @@ fn header_json(value: &[u8]) -> serde_json::Value {
         .map_or_else(|_| serde_json::json!({ "base64": BASE64_STANDARD.encode(value) }), Into::into)
 }
 
-fn field<'a>(row: &'a Row, name: &String, profile: &Profile, run: &Run) -> Option<Cell<'a>> {
+/// Looks up a path in a value.
+pub type FindField<'a, 'f> = &'f dyn Fn(&'a [u8], &[String]) -> Lookup<'a>;
+
+fn field<'a>(
+    row: &'a Row,
+    name: &String,
+    profile: &Profile,
+    run: &Run,
+    find: FindField<'a, '_>,
+) -> Option<Cell<'a>> {
     let value = row.value.as_deref()?;
-    let json = run.found(value, json::lookup(value, std::slice::from_ref(name)))?;
+    let json = run.found(value, find(value, std::slice::from_ref(name)))?;
     run.check_digits(json);
     let scalar = Scalar::of_json(json);
     let value_type = Part::Value.type_of(row, json);
@@ -191,7 +212,21 @@ impl Column {
         }
     }
 
+    pub fn reads_value(&self) -> bool {
+        match self {
+            Self::Partition | Self::Offset | Self::Timestamp | Self::Key | Self::Headers => false,
+            Self::Value | Self::Field { .. } => true,
+            Self::Numeric { column, .. } | Self::Decimal(column) | Self::JoinKey(column) => {
+                column.reads_value()
+            }
+        }
+    }
+
     pub fn of<'a>(&self, row: &'a Row, run: &Run) -> Cell<'a> {
+        self.read(row, run, &json::lookup)
+    }
+
+    pub fn read<'a>(&self, row: &'a Row, run: &Run, find: FindField<'a, '_>) -> Cell<'a> {
         match self {
             Self::Partition => Cell::Owned(row.partition.into()),
             Self::Offset => Cell::Owned(row.offset.cast_signed().into()),
@@ -205,7 +240,7 @@ impl Column {
                     .map(|it| (it.key.clone(), it.value.as_deref().map(header_json).unwrap_or_default()));
                 Cell::Owned(serde_json::Value::Object(headers.collect()).to_string().into())
             }
-            Self::Field { name, profile } => match field(row, name, profile, run) {
+            Self::Field { name, profile } => match field(row, name, profile, run, find) {
                 Some(Cell::Owned(value)) if self.is_decimal() => Cell::Owned(decimals::from_number(value)),
                 cell => cell.unwrap_or(Cell::Owned(Value::Null)),
             },

@@ -8,7 +8,7 @@ use vltava_filter::{OPERANDS_MAX, TEXT_BYTES_MAX};
 use vltava_proto::v1::{Comparison, FieldCondition, Operand, SearchFilter, SearchText, operand};
 
 use crate::columns::Column;
-use crate::source::{Row, Selection};
+use crate::source::{Row, RowOrder, Selection};
 use crate::statement::Run;
 use crate::{decimals, join_keys, math, times};
 
@@ -155,8 +155,11 @@ pub fn selection<'a>(
     conditions: impl Iterator<Item = (&'a Condition, &'a Vec<Value>)>,
     coercions: Coercions,
 ) -> Selection {
-    let mut selection =
-        Selection { offsets: offsets.to_vec(), filter: SearchFilter::default(), sample: None };
+    let mut selection = Selection {
+        offsets: offsets.to_vec(),
+        filter: SearchFilter::default(),
+        order: RowOrder::ByPartition,
+    };
     for (condition, values) in conditions.filter(|(condition, values)| coercions.allow(condition, values)) {
         narrow(&mut selection, condition, values);
     }

@@ -80,6 +80,9 @@ pub fn register(connection: &Connection) -> rusqlite::Result<()> {
     connection.create_scalar_function("vltava_bucket", 1, PURE, |call: &mut Context<'_>| {
         Ok(bucket(call.get_raw(0)))
     })?;
+    connection.create_scalar_function("vltava_rounded_bucket", 1, PURE, |call: &mut Context<'_>| {
+        Ok(rounded_bucket(call.get_raw(0)))
+    })?;
     connection.create_scalar_function("vltava_same", 2, PURE, |call: &mut Context<'_>| {
         Ok(is_same(call.get_raw(0), call.get_raw(1)))
     })

@@ -47,6 +47,6 @@ pub use columns::OWN_COLUMNS;
 pub use functions::Nulls;
 pub use results::{Output, ResultValue};
 pub use rusqlite::types::ValueRef as Value;
-pub use source::{BoxError, Chunks, Row, Selection, Topics};
+pub use source::{BoxError, Chunks, Row, RowOrder, Selection, Topics};
 pub use statement::{Engine, QueryError, Summary};
 pub use text::statement_end;

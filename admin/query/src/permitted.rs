@@ -14,7 +14,7 @@ pub const FUNCTIONS: [&str; 7] = [
     "-> ->> json json_array json_array_length json_extract json_group_array json_group_object json_insert json_object \
      json_patch json_pretty json_quote json_remove json_replace json_set json_type json_valid",
     "vltava_base64 vltava_bucket vltava_bytes vltava_decimal vltava_decimal_key vltava_float vltava_header \
-     vltava_magnitude vltava_minify vltava_number vltava_original vltava_path_number vltava_same \
+     vltava_magnitude vltava_minify vltava_number vltava_original vltava_path_number vltava_rounded_bucket vltava_same \
      vltava_time vltava_time_text vltava_whole",
 ];
 

@@ -6,13 +6,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
+use vltava_filter::Members;
 use vltava_filter::json::{self, Lookup, Scalar};
 use vltava_model::value_types::ValueType;
 use vltava_proto::v1::{Comparison, FieldCondition, Operand, SearchFilter, operand};
 
 use crate::columns::OWN_COLUMNS;
 use crate::conversions::is_long_integer;
-use crate::source::{Part, RecordPath, Row, Selection, Topics};
+use crate::source::{Part, RecordPath, Row, RowOrder, Selection, Topics};
 use crate::statement::QueryError;
 
 pub const SAMPLE_RECORDS: u64 = 200;
@@ -77,21 +78,19 @@ impl Profile {
         }
     }
 
-    /// `None` if the path is missing or null in all rows.
-    fn of(rows: &[Row], path: &RecordPath) -> Option<Self> {
+    fn at(rows: &[Row], path: &RecordPath) -> Option<Self> {
+        Self::of(rows.iter().filter_map(|row| Some((row, path.json(row)?))), path.part)
+    }
+
+    /// Takes rows with the JSON that they have at one path. `None` if there is only null.
+    fn of<'a>(found: impl Iterator<Item = (&'a Row, &'a str)>, part: Part) -> Option<Self> {
         let mut profile = None;
-        for row in rows {
-            let Some(json) = path.json(row) else {
-                continue;
-            };
-            if json == "null" {
-                continue;
-            }
+        for (row, json) in found.filter(|(_, json)| *json != "null") {
             let profile =
                 profile.get_or_insert_with(|| Self { is_boolean: true, is_string: true, ..Self::default() });
-            let value_type = path.part.type_of(row, json);
+            let value_type = part.type_of(row, json);
             profile.value_type = profile.value_type.or(value_type);
-            profile.is_decoded |= path.part.types(row).is_some();
+            profile.is_decoded |= part.types(row).is_some();
             profile.is_boolean &= matches!(json, "true" | "false");
             profile.is_string &= json.starts_with('"');
             profile.has_long_integers |= is_long_integer(json);
@@ -144,7 +143,7 @@ impl Sample {
         count: u64,
         is_wanted: impl Fn(&Row) -> bool,
     ) -> Result<Vec<Row>, QueryError> {
-        let selection = Selection { offsets: self.offsets.clone(), filter, sample: Some(count) };
+        let selection = Selection { offsets: self.offsets.clone(), filter, order: RowOrder::Sample(count) };
         let mut rows = Vec::new();
         let mut decoded_bytes = 0;
         for chunk in self.topics.search(&self.topic, selection).map_err(QueryError::Other)? {
@@ -220,12 +219,36 @@ impl Sample {
     }
 
     pub fn profile(&self, path: &RecordPath) -> Result<Arc<Profile>, QueryError> {
-        let mut profile = Profile::of(&self.rows, path);
-        // The type of an optional field decides how it is compared, so the search goes back until it has a value.
-        if profile.is_none() {
-            profile = Profile::of(&self.older_with(path, &["null"])?, path);
-        }
-        Ok(Arc::new(profile.unwrap_or_default()))
+        self.or_older(Profile::at(&self.rows, path), path)
+    }
+
+    /// The profiles of top-level fields, for which each value is parsed once.
+    pub fn field_profiles(
+        &self,
+        names: &[String],
+        members: &Members,
+    ) -> Result<Vec<Arc<Profile>>, QueryError> {
+        let values = self.rows.iter().filter_map(|row| Some((row, row.value.as_deref()?)));
+        let outlined: Vec<_> = values.map(|(row, value)| (row, value, members.outline(value))).collect();
+        let profile = |name: &String| {
+            let path = RecordPath::new(Part::Value, vec![name.clone()]);
+            let found = outlined.iter().filter_map(|(row, value, outline)| {
+                let Lookup::Found(json) = members.lookup(value, outline, &path.within.names) else {
+                    return None;
+                };
+                Some((*row, json))
+            });
+            self.or_older(Profile::of(found, Part::Value), &path)
+        };
+        names.iter().map(profile).collect()
+    }
+
+    /// The type of an optional field decides how it is compared, so the search goes back until it has a value.
+    fn or_older(&self, sampled: Option<Profile>, path: &RecordPath) -> Result<Arc<Profile>, QueryError> {
+        Ok(Arc::new(match sampled {
+            Some(profile) => profile,
+            None => Profile::at(&self.older_with(path, &["null"])?, path).unwrap_or_default(),
+        }))
     }
 
     /// Searches a decoded topic beyond the sample for records whose JSON at `path` is none of `unwanted`.

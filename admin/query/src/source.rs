@@ -78,9 +78,19 @@ impl RecordPath {
 pub struct Selection {
     /// Of each partition.
     pub offsets: Vec<Range<u64>>,
+    /// If it returns nothing of the records, the search yields a blank row for each.
     pub filter: SearchFilter,
+    pub order: RowOrder,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RowOrder {
+    ByPartition,
+    /// Across all partitions.
+    LowestOffsetFirst,
+    HighestOffsetFirst,
     /// Only so many of the newest records, to learn their fields. They are no part of a result.
-    pub sample: Option<u64>,
+    Sample(u64),
 }
 
 /// Its methods block.

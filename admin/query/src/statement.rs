@@ -17,7 +17,7 @@ use crate::conditions::Coercions;
 use crate::functions::{self, NullCounter, Nulls};
 use crate::results::{Output, ResultType};
 use crate::sample::Sample;
-use crate::source::{BoxError, Topics};
+use crate::source::{BoxError, RowOrder, Topics};
 use crate::times::{self, ParseTime, Times};
 use crate::{
     advice, binder, conversions, decimals, join_keys, math, number_paths, percentiles, permitted, table, text,
@@ -68,6 +68,10 @@ pub struct Run {
     pub times: Times,
     /// Set before the statement is executed.
     pub coercions: OnceLock<Coercions>,
+    /// Whether the statement joins tables.
+    pub has_joins: AtomicBool,
+    /// Whether it reads `rowid`, which SQLite does not count among the columns that are used.
+    pub has_rowid: AtomicBool,
     /// How decoded JSON spells infinity, once the statement has read one.
     pub infinity: OnceLock<String>,
     /// Whether the statement uses decimals, beside which other numbers are expected to be exact.
@@ -78,6 +82,8 @@ pub struct Run {
     nulls: Mutex<NullCounter>,
     rows: AtomicU64,
     cursors_on_rows: AtomicUsize,
+    /// Those that are not sorted. SQLite leaves a sorted one on a row when it has found the first ones.
+    unsorted_cursors_on_rows: AtomicUsize,
     kept_bytes: AtomicUsize,
 }
 
@@ -118,14 +124,22 @@ impl Run {
         self.rows.fetch_add(1, Relaxed);
     }
 
-    pub fn note_cursor(&self, is_on_row: bool) {
-        match is_on_row {
-            true => self.cursors_on_rows.fetch_add(1, Relaxed),
-            false => self.cursors_on_rows.fetch_sub(1, Relaxed),
-        };
+    pub fn note_cursor(&self, order: RowOrder, is_on_row: bool) {
+        let unsorted = (order == RowOrder::ByPartition).then_some(&self.unsorted_cursors_on_rows);
+        for count in unsorted.into_iter().chain([&self.cursors_on_rows]) {
+            match is_on_row {
+                true => count.fetch_add(1, Relaxed),
+                false => count.fetch_sub(1, Relaxed),
+            };
+        }
     }
 
-    pub fn is_reading(&self) -> bool {
+    /// Whether a table that is opened now is probably the inner side of a loop.
+    pub fn is_looping(&self) -> bool {
+        self.unsorted_cursors_on_rows.load(Relaxed) > 0
+    }
+
+    fn is_reading(&self) -> bool {
         self.cursors_on_rows.load(Relaxed) > 0
     }
 
@@ -219,6 +233,8 @@ impl Engine {
             engine: self.clone(),
             times: Times::new(self.parse_time),
             coercions: OnceLock::new(),
+            has_joins: AtomicBool::new(false),
+            has_rowid: AtomicBool::new(false),
             has_decimals: AtomicBool::new(false),
             infinity: OnceLock::new(),
             warnings: Mutex::default(),
@@ -226,6 +242,7 @@ impl Engine {
             nulls: Mutex::default(),
             rows: AtomicU64::new(0),
             cursors_on_rows: AtomicUsize::new(0),
+            unsorted_cursors_on_rows: AtomicUsize::new(0),
             kept_bytes: AtomicUsize::new(0),
         });
         let sql = text::end_comments(sql);

@@ -1,9 +1,10 @@
 //! A topic as a virtual table. SQLite offers conditions, the table makes a plan of them, and a cursor runs one plan.
 
 use std::borrow::Cow;
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::ffi::{CStr, CString, c_int};
 use std::panic::AssertUnwindSafe;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use fallible_streaming_iterator::FallibleStreamingIterator;
@@ -12,8 +13,9 @@ use rusqlite::vtab::{
     Context, Filters, IndexConstraintOp, IndexInfo, Module, VTab, VTabConnection, VTabCursor,
 };
 use rusqlite::{Connection, Result, ffi};
+use vltava_filter::Outline;
 use vltava_model::locking::MutexExt;
-use vltava_proto::v1::Comparison;
+use vltava_proto::v1::{Comparison, SearchOutput};
 
 use crate::columns::{Cell, Column, Topic};
 use crate::conditions::{self, CONDITIONS_MAX, Condition, NumericRange, Operator};
@@ -21,7 +23,7 @@ use crate::conversions::owned;
 use crate::decimals;
 use crate::join_keys::bucket;
 use crate::kept::{self, JoinKey, Kept};
-use crate::source::{Chunks, Row};
+use crate::source::{Chunks, Row, RowOrder};
 use crate::statement::{QueryError, Run};
 
 /// Every scan is said to have so many rows. Then only the size of a join's inner side counts, and the smaller one is kept.
@@ -39,9 +41,17 @@ struct Table {
 
 struct Plan {
     conditions: Arc<[Condition]>,
+    access: Access,
     /// Those of its first run, while they are the same in every run; these go to the brokers. Never those of a join.
     constants: Option<Vec<Option<Vec<Value>>>>,
     kept: Option<Kept>,
+}
+
+/// How a plan wants its rows.
+#[derive(Clone, Copy)]
+struct Access {
+    order: RowOrder,
+    output: SearchOutput,
 }
 
 #[repr(C)]
@@ -52,9 +62,12 @@ struct Cursor<'a> {
     at: usize,
     /// The rest, unless `rows` are kept ones; with what each row has to join.
     stream: Option<(Chunks, Arc<[Condition]>, JoinKey)>,
+    order: RowOrder,
     is_on_row: bool,
     /// The current row's last joined column and its value. A join reads it several times, and parsing JSON is slow.
     joined: RefCell<Option<(usize, Value)>>,
+    /// Where the fields of the current row are.
+    outline: OnceCell<Outline>,
 }
 
 pub fn register(connection: &Connection, topic: &Arc<Topic>, run: &Arc<Run>) -> Result<()> {
@@ -84,8 +97,33 @@ impl Table {
         self.plans.locked()
     }
 
+    fn access(&self, info: &IndexInfo) -> Access {
+        let has_joins = self.run.has_joins.load(Relaxed);
+        let mut terms = info.order_bys().map(|term| {
+            (usize::try_from(term.column()).ok().and_then(|it| self.columns.get(it)), term.is_order_by_desc())
+        });
+        // In a join, SQLite would stream the table that has the order, and keep the other one whatever its size.
+        let order = match (terms.next().filter(|_| !has_joins), terms.next()) {
+            (Some((Some(Column::Offset), false)), None) => RowOrder::LowestOffsetFirst,
+            (Some((Some(Column::Offset), true)), None) => RowOrder::HighestOffsetFirst,
+            _ => RowOrder::ByPartition,
+        };
+        // The last bit stands for all further columns.
+        let is_used = |index: usize| info.col_used() & (1 << index.min(63)) != 0;
+        let mut used = self.columns.iter().enumerate().filter(|(index, _)| is_used(*index));
+        let output = if info.col_used() == 0 && !has_joins && !self.run.has_rowid.load(Relaxed) {
+            SearchOutput::Nothing
+        } else if used.any(|(_, column)| column.reads_value()) {
+            SearchOutput::Records
+        } else {
+            SearchOutput::WithoutValues
+        };
+        Access { order, output }
+    }
+
     fn search<'a>(
         &self,
+        access: Access,
         conditions: impl Iterator<Item = (&'a Condition, &'a Vec<Value>)>,
     ) -> Result<Chunks, QueryError> {
         let mut ranges = Vec::new();
@@ -96,11 +134,13 @@ impl Table {
                 None => searched.push((condition, values)),
             }
         }
-        let selection = conditions::selection(
+        let mut selection = conditions::selection(
             &self.topic.sample.offsets,
             searched.into_iter(),
             self.run.coercions.get().copied().unwrap_or_default(),
         );
+        selection.order = access.order;
+        selection.filter.set_output(access.output);
         let topic = self.topic.clone();
         let run = self.run.clone();
         let chunks = run.engine.topics.search(&topic.sample.topic, selection).map_err(QueryError::Other)?;
@@ -108,12 +148,12 @@ impl Table {
             let mut rows = chunk?;
             for range in &ranges {
                 // Nulls are counted per record only while a cursor is on a row.
-                run.note_cursor(true);
+                run.note_cursor(access.order, true);
                 rows.retain(|row| {
                     run.note_row();
                     range.may_match(row, &run)
                 });
-                run.note_cursor(false);
+                run.note_cursor(access.order, false);
             }
             topic.time_paths.check(&rows, &run);
             topic.number_paths.observe(&rows);
@@ -128,7 +168,7 @@ impl Table {
         operands: &[Vec<Value>],
         key: Option<&JoinKey>,
     ) -> Result<Option<Arc<Vec<Row>>>, QueryError> {
-        let Plan { conditions, constants, kept } = plan;
+        let Plan { conditions, access, constants, kept } = plan;
         let is_first = constants.is_none();
         let constants = constants.get_or_insert_with(|| {
             conditions
@@ -142,9 +182,9 @@ impl Table {
                 self.run.release(kept.take().map_or(0, |kept| kept.bytes));
             }
         }
-        // While another table is on a row, this one is the inner side of a loop.
-        if kept.is_none() && (!is_first || self.run.is_reading()) {
+        if kept.is_none() && (!is_first || self.run.is_looping()) {
             let chunks = self.search(
+                *access,
                 conditions.iter().zip(&*constants).filter_map(|(it, values)| Some((it, values.as_ref()?))),
             )?;
             *kept = Kept::read(chunks, conditions, &self.run, self.run.room()).map_err(QueryError::Other)?;
@@ -232,9 +272,11 @@ unsafe impl VTab for Table {
         // Two scans always cost more than one, or SQLite would read the topic once for each side of an `or`.
         info.set_estimated_cost(if is_join { size * share + 1.0 } else { size * (8.0 + 2.0 * share) });
         info.set_estimated_rows(if is_join { 1 } else { ESTIMATED_ROWS });
+        let access = self.access(info);
+        info.set_order_by_consumed(access.order != RowOrder::ByPartition);
         let mut plans = self.plans();
         info.set_idx_num(plans.len() as c_int);
-        plans.push(Plan { conditions: conditions.into(), constants: None, kept: None });
+        plans.push(Plan { conditions: conditions.into(), access, constants: None, kept: None });
         Ok(true)
     }
 
@@ -245,8 +287,10 @@ unsafe impl VTab for Table {
             rows: Arc::default(),
             at: 0,
             stream: None,
+            order: RowOrder::ByPartition,
             is_on_row: false,
             joined: RefCell::default(),
+            outline: OnceCell::new(),
         })
     }
 }
@@ -273,10 +317,11 @@ impl Cursor<'_> {
                 });
             }
         }
+        self.order = plan.access.order;
         let rows = table.kept_rows(plan, &operands, key.as_ref())?;
         if let Some(key) = key.filter(|_| rows.is_none()) {
-            self.stream =
-                Some((table.search(plan.conditions.iter().zip(&operands))?, plan.conditions.clone(), key));
+            let chunks = table.search(plan.access, plan.conditions.iter().zip(&operands))?;
+            self.stream = Some((chunks, plan.conditions.clone(), key));
         }
         (self.rows, self.at) = (rows.unwrap_or_default(), 0);
         self.settle()
@@ -285,6 +330,7 @@ impl Cursor<'_> {
     /// Goes on until it is on a row, or at the end.
     fn settle(&mut self) -> Result<(), QueryError> {
         *self.joined.get_mut() = None;
+        self.outline.take();
         let run = &self.table.run;
         while self.at >= self.rows.len()
             && let Some((chunks, conditions, key)) = &mut self.stream
@@ -301,7 +347,7 @@ impl Cursor<'_> {
 
     fn set_on_row(&mut self, is_on_row: bool) {
         if std::mem::replace(&mut self.is_on_row, is_on_row) != is_on_row {
-            self.table.run.note_cursor(is_on_row);
+            self.table.run.note_cursor(self.order, is_on_row);
         }
     }
 }
@@ -334,7 +380,11 @@ unsafe impl VTabCursor for Cursor<'_> {
         let index = column as usize % topic.columns.len();
         let is_join_key = index != column as usize;
         let mut joined = self.joined.borrow_mut();
-        let read = || topic.columns[index].of(&self.rows[self.at], run);
+        let read = || {
+            topic.columns[index].read(&self.rows[self.at], run, &|value, path| {
+                topic.members.lookup(value, self.outline.get_or_init(|| topic.members.outline(value)), path)
+            })
+        };
         if is_join_key && joined.as_ref().is_none_or(|(cached, _)| *cached != index) {
             *joined = Some((index, owned(read().get())));
         }

@@ -85,9 +85,9 @@ impl Candidates {
         }
         if let Some(next) = self.records.peek() {
             found.reached_ms = next.timestamp_ms;
-            match order {
-                Order::NewestFirst => found.unsearched.end = next.offset.get() + 1,
-                Order::OldestFirst | Order::ByPartition => found.unsearched.start = next.offset.get(),
+            match order.is_backwards() {
+                true => found.unsearched.end = next.offset.get() + 1,
+                false => found.unsearched.start = next.offset.get(),
             }
         }
         totals.values_not_json += counts.values_not_json;

@@ -15,9 +15,18 @@ pub enum Order {
     NewestFirst,
     /// One partition after the other, each from its start.
     ByPartition,
+    LowestOffsetFirst,
+    HighestOffsetFirst,
 }
 
-/// The stage, the time, and whether that is a hit's: at the same time a partition without one is waited for.
+impl Order {
+    /// Whether each partition is searched from its end.
+    pub const fn is_backwards(self) -> bool {
+        matches!(self, Self::NewestFirst | Self::HighestOffsetFirst)
+    }
+}
+
+/// The stage, the time or offset, and whether that is a hit's: at the same time a partition without one is waited for.
 type Rank = (u32, i64, bool);
 
 pub struct Merge {
@@ -79,6 +88,8 @@ impl Merge {
             Order::OldestFirst => (*stage, time.unwrap_or(i64::MIN), !hits.is_empty()),
             Order::NewestFirst => (*stage, time.map_or(i64::MIN, i64::saturating_neg), !hits.is_empty()),
             Order::ByPartition => (0, 0, false),
+            Order::LowestOffsetFirst => (0, self.left(place).start.cast_signed(), false),
+            Order::HighestOffsetFirst => (0, self.left(place).end.cast_signed().saturating_neg(), false),
         };
         (rank, place)
     }
@@ -137,10 +148,10 @@ impl Merge {
     /// What is not searched, and the hits that are not given out.
     pub fn left(&self, place: usize) -> Range<u64> {
         let Source { unsearched, hits, .. } = &self.sources[place];
-        match (hits.front().map(|hit| hit.decoded.record.offset.get()), self.order) {
-            (None, _) => unsearched.clone(),
-            (Some(next), Order::NewestFirst) => unsearched.start..next + 1,
-            (Some(next), _) => next..unsearched.end,
+        match hits.front().map(|hit| hit.decoded.record.offset.get()) {
+            None => unsearched.clone(),
+            Some(next) if self.order.is_backwards() => unsearched.start..next + 1,
+            Some(next) => next..unsearched.end,
         }
     }
 }
@@ -157,12 +168,12 @@ mod tests {
     type Log = Vec<(i64, bool)>;
 
     fn respond(log: &Log, place: usize, offsets: Range<u64>, order: Order, count: u64) -> Found {
-        let (searched, unsearched): (Vec<u64>, _) = match order {
-            Order::NewestFirst => {
+        let (searched, unsearched): (Vec<u64>, _) = match order.is_backwards() {
+            true => {
                 let at = offsets.end.saturating_sub(count).max(offsets.start);
                 ((at..offsets.end).rev().collect(), offsets.start..at)
             }
-            _ => {
+            false => {
                 let at = (offsets.start + count).min(offsets.end);
                 ((offsets.start..at).collect(), at..offsets.end)
             }
@@ -225,7 +236,11 @@ mod tests {
             };
             let mut all: Vec<_> = logs.iter().enumerate().flat_map(of_log).collect();
             assert_eq!(search(&logs, Order::ByPartition, &mut random), all, "seed {seed}");
-            all.sort_by_key(|(place, at)| logs[*place][*at as usize].0);
+            all.sort_by_key(|(place, at)| (*at, *place));
+            assert_eq!(search(&logs, Order::LowestOffsetFirst, &mut random), all, "seed {seed}");
+            all.sort_by_key(|(place, at)| (u64::MAX - at, *place));
+            assert_eq!(search(&logs, Order::HighestOffsetFirst, &mut random), all, "seed {seed}");
+            all.sort_by_key(|(place, at)| (logs[*place][*at as usize].0, *place, *at));
             assert_eq!(search(&logs, Order::OldestFirst, &mut random), all, "seed {seed}");
             all.sort_by_key(|(place, at)| (-logs[*place][*at as usize].0, *place, u64::MAX - at));
             assert_eq!(search(&logs, Order::NewestFirst, &mut random), all, "seed {seed}");

@@ -19,8 +19,13 @@ use crate::merge::{Found, Hit, Merge, Order};
 use crate::ranges::{PartitionRange, Ranges};
 use crate::request;
 
-const REQUESTS_AT_ONCE: usize = 4;
-const LOOKUPS_AT_ONCE: usize = 32;
+/// Brokers run few searches at a time, so more long ones would only wait there, ahead of those of other users.
+const LONG_REQUESTS_AT_ONCE: usize = 4;
+/// Short requests mostly wait for the network. Each one that ends makes room for two, up to this number.
+const SHORT_REQUESTS_AT_ONCE: usize = 32;
+/// A short request reads no more than this.
+const SHORT_READ_BYTES: u64 = 1 << 20;
+const LOOKUPS_AT_ONCE: usize = 128;
 /// Of the hits of all partitions that wait for their turn.
 const HELD_BYTES_MAX: usize = 64 << 20;
 /// The decoded hits of a partition may take this multiple of the limit for its responses.
@@ -84,6 +89,7 @@ pub struct Search {
     partitions: Vec<Partition>,
     merge: Merge,
     requests: JoinSet<Result<Step, SearchError>>,
+    requests_max: usize,
     offset_count: u64,
     hits: u64,
     totals: Totals,
@@ -172,8 +178,9 @@ impl Searcher {
     /// The offsets that can be read now, of all partitions if none is named.
     pub async fn ranges(&self, topics: &[String], partitions: &[u32]) -> Result<Ranges, SearchError> {
         let mut requests = Vec::new();
-        for name in topics {
-            let (topic, name) = (self.client.refresh_topic(name).await?, Arc::<str>::from(name.as_str()));
+        for topic in self.client.refresh_topics(topics).await? {
+            let topic = topic?;
+            let name = Arc::<str>::from(topic.name.as_str());
             partitions.iter().try_for_each(|index| check_partition(&topic, *index))?;
             let wanted = (0..topic.partitions.len() as u32)
                 .filter(|index| partitions.is_empty() || partitions.contains(index));
@@ -251,6 +258,7 @@ impl Searcher {
             partitions,
             merge,
             requests: JoinSet::new(),
+            requests_max: LONG_REQUESTS_AT_ONCE,
             offset_count,
             hits: 0,
             totals: Totals::default(),
@@ -302,6 +310,11 @@ impl Search {
         self.send_requests();
         if let Some(response) = self.requests.join_next().await {
             let Step { place, found, totals, candidates } = joined(response)?;
+            // Decoding takes memory and a core, however little was read.
+            self.requests_max = match totals.read_bytes <= SHORT_READ_BYTES && candidates.is_none() {
+                true => SHORT_REQUESTS_AT_ONCE.min(self.requests_max + 1),
+                false => LONG_REQUESTS_AT_ONCE,
+            };
             self.partitions[place].candidates = candidates;
             self.merge.add(place, found);
             self.totals += totals;
@@ -310,7 +323,7 @@ impl Search {
     }
 
     fn send_requests(&mut self) {
-        while self.requests.len() < REQUESTS_AT_ONCE
+        while self.requests.len() < self.requests_max
             && let Some((place, offsets)) = self.merge.next_request()
         {
             let (shared, partition) = (self.shared.clone(), &mut self.partitions[place]);
@@ -322,7 +335,7 @@ impl Search {
                 start_offset: offsets.start,
                 end_offset: Some(offsets.end),
                 filter: Some(self.options.filter.clone()),
-                newest_first: self.options.order == Order::NewestFirst,
+                newest_first: self.options.order.is_backwards(),
                 // Decoding rules out more.
                 max_hits: u32::try_from(self.options.hits_max - self.hits)
                     .ok()

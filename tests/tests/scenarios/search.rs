@@ -71,9 +71,25 @@ fn command_that_goes_on(err: &str) -> Option<&str> {
     Some(err.split_once("To continue:\n")?.1.lines().next()?.trim())
 }
 
+/// The statements for which the brokers count or sort.
+fn assert_counts_and_orders(cluster: &Cluster, topic: &str, flags: &[&str], all: &[Value]) {
+    let query = |sql: String| cluster.cli(&[&["query", "--output", "json", &sql], flags].concat()).json();
+    assert_eq!(query(format!("select count(*) as n from {topic}")), json!([{"n": all.len()}]));
+    let columns =
+        |it: &Value| json!({"partition": it["partition"], "offset": it["offset"], "key": it["key"]});
+    let mut rows: Vec<_> = all.iter().map(columns).collect();
+    for (direction, sign) in [("asc", 1), ("desc", -1)] {
+        rows.sort_by_key(|it| (it["offset"].as_i64().map(|offset| sign * offset), it["partition"].as_u64()));
+        let sql = format!("select partition, offset, key from {topic} order by offset {direction}");
+        assert_eq!(query(format!("{sql} limit 7")), json!(rows[..7]), "{sql}");
+        assert!(query(sql) == json!(rows), "all records of {topic}, {direction}");
+    }
+}
+
 /// Each kind of condition from both ends, and in SQL.
 fn assert_agreement(cluster: &Cluster, topic: &str, flags: &[&str], rng: &mut StdRng) {
     let all = consume(cluster, topic, flags);
+    assert_counts_and_orders(cluster, topic, flags, &all);
     let of = |record: &Value| record["value"].as_str().and_then(|text| text.parse::<Value>().ok());
     let one = all
         .iter()

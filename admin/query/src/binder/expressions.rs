@@ -131,6 +131,7 @@ impl Operand {
             has_collation: parts.iter().any(|it| it.has_collation),
             has_decimal_collation: parts.iter().any(|it| it.has_decimal_collation),
             is_unrepeatable: parts.iter().any(|it| it.is_unrepeatable),
+            has_local_names: parts.iter().any(|it| it.has_local_names),
             ..Self::default()
         }
     }

@@ -1,16 +1,15 @@
 //! Makes a number equal its text in joins, because a key is text and the field that refers to it is often a number.
 //!
 //! `a = b` becomes `bucket(a) = bucket(b) and (same(a, b) or a = b)`. The second part defines the result. The first one lets
-//! SQLite use an index, so a bucket is a column of its table wherever possible.
+//! SQLite use an index.
 
 use std::ops::Range;
 
 use super::comparisons::ignore_json_layout;
-use super::scope::{Provider, Source, SourceColumn};
+use super::scope::{Source, SourceColumn};
 use super::{Affinity, Binder, Edit, Operand, decimals};
-use crate::join_keys;
 use crate::syntax::{Join, JoinKind, Relation};
-use crate::text::{self, quote};
+use crate::text::quote;
 
 /// Whether SQLite's own `=` already has the meaning of a join.
 fn is_native(left: &Operand, right: &Operand) -> bool {
@@ -27,19 +26,6 @@ fn find<'a>(sources: &'a mut [Source], side: &Range<usize>, name: &str) -> Optio
         .iter_mut()
         .flat_map(|it| &mut it.columns)
         .find(|it| it.name.eq_ignore_ascii_case(name))
-}
-
-/// A subquery around a topic has no `rowid` or schema, and exposes fields that could capture an unqualified name.
-fn can_wrap(topic: &Source, sql: &str) -> bool {
-    text::tokens(sql).zip(text::tokens(sql).skip(1)).all(|((_, before), (_, token))| {
-        let name = text::unquote(token);
-        let is_field = topic.columns.iter().any(|it| it.is_hidden && it.name.eq_ignore_ascii_case(&name));
-        if is_field {
-            before == "." || token.starts_with('\'')
-        } else {
-            !text::is_one_of(token, "rowid oid _rowid_ main indexed")
-        }
-    })
 }
 
 fn shared_names(sources: &[Source], join: &Join) -> Vec<String> {
@@ -66,7 +52,7 @@ fn merge(sources: &mut [Source], join: &Join, name: &str) -> Option<[Operand; 2]
     let left = find(sources, &join.left, name)?;
     let pair = [left.merged.as_ref().unwrap_or(&left.operand).clone(), right];
     left.merged = Some(match join.kind {
-        JoinKind::InnerOrLeft => pair[0].clone(),
+        JoinKind::Inner | JoinKind::Cross | JoinKind::Left => pair[0].clone(),
         JoinKind::Right => pair[1].clone(),
         JoinKind::Full => {
             let mut pair = pair.clone();
@@ -107,39 +93,18 @@ impl Binder<'_> {
             return format!("({buckets} and ({}) = ({}))", left.sql, right.sql);
         }
         self.compare(Relation::Equal, vec![&mut left, &mut right], None);
-        if is_native(&left, &right) || !self.is_join(&left, &right) {
-            return format!("(({}) = ({}))", left.sql, right.sql);
+        let equality = |left: &Operand, right: &Operand| format!("(({}) = ({}))", left.sql, right.sql);
+        if !self.is_join(&left, &right) {
+            return equality(&left, &right);
+        }
+        if is_native(&left, &right) {
+            let buckets = self.native_buckets(&left, &right).map(|it| it + " and ").unwrap_or_default();
+            return format!("({buckets}{})", equality(&left, &right));
         }
         let buckets = self.equal_buckets(&left, &right);
         let same = format!("vltava_same({}, {})", left.sql, right.sql);
         ignore_json_layout(&mut [&mut left, &mut right]);
-        format!("({buckets} and ({same} or (({}) = ({}))))", left.sql, right.sql)
-    }
-
-    fn equal_buckets(&mut self, left: &Operand, right: &Operand) -> String {
-        format!("{} = {}", self.bucket(left), self.bucket(right))
-    }
-
-    fn bucket(&mut self, operand: &Operand) -> String {
-        self.bucket_column(operand).unwrap_or_else(|| format!("vltava_bucket({})", operand.sql))
-    }
-
-    fn bucket_column(&mut self, operand: &Operand) -> Option<String> {
-        let column = operand.column?;
-        // A table of an enclosing select is constant here, and needs no index.
-        let id = operand.sources.first().filter(|id| id.scope + 1 == self.scopes.len())?;
-        let sql = self.sql;
-        let scope = Some(self.scope()).filter(|scope| scope.is_addressable())?;
-        let source = &mut scope.sources[id.index];
-        match source.provider {
-            Provider::Topic(_) if scope.joining_group == Some(source.group) => {}
-            // A parenthesized join does not pass hidden columns on.
-            Provider::Topic(_) if source.is_wrapped || can_wrap(source, sql) => source.is_wrapped = true,
-            Provider::Subquery => source.is_wrapped = true,
-            _ => return None,
-        }
-        source.join_keys.insert(column);
-        Some(format!("{}.{}", quote(&source.name), join_keys::column_name(column)))
+        format!("({buckets} and ({same} or {}))", equality(&left, &right))
     }
 
     /// Resolves `using` and `natural`. If one of them needs a rewritten condition, all become `on`.

@@ -10,7 +10,7 @@
 //! | `decimals`, `decimal_columns` | keep decimals exact, and decide where they become numbers |
 //! | `documents` | follows types through JSON functions |
 //! | `patterns` | chooses the text that `like` sees |
-//! | `joins` | joins a number with its text |
+//! | `joins`, `join_indexes` | join a number with its text, and give joins an index |
 
 mod alternatives;
 mod comparisons;
@@ -18,6 +18,7 @@ mod decimal_columns;
 mod decimals;
 mod documents;
 mod expressions;
+mod join_indexes;
 mod joins;
 mod patterns;
 mod scope;
@@ -50,6 +51,8 @@ pub struct Binding {
     pub results: Vec<ResultType>,
     pub coercions: Coercions,
     pub checks: Vec<TypeCheck>,
+    /// The positions of the tables that are joined without an index.
+    unindexed_sources: BTreeSet<usize>,
 }
 
 struct Binder<'a> {
@@ -65,6 +68,8 @@ struct Binder<'a> {
     is_within_value: bool,
     /// The string literals that are cast to numbers.
     cast_literals: Vec<String>,
+    /// The positions of the tables that may get computed join keys.
+    keyed_sources: BTreeSet<usize>,
     binding: Binding,
 }
 
@@ -136,6 +141,8 @@ struct Operand {
     has_decimal_collation: bool,
     /// Whether its text must not be repeated, because it is random or could grow exponentially.
     is_unrepeatable: bool,
+    /// Whether it has names that only its own `select` resolves, such as the alias of a result.
+    has_local_names: bool,
 }
 
 #[derive(Clone)]
@@ -156,7 +163,7 @@ pub fn bind(sql: &str, topics: &[Arc<Topic>], run: &Run) -> Result<Binding> {
     std::thread::scope(|scope| {
         std::thread::Builder::new()
             .stack_size(STACK_BYTES_MIN + levels * STACK_BYTES_PER_LEVEL)
-            .spawn_scoped(scope, || bind_statement(sql, topics, run))
+            .spawn_scoped(scope, || bind_with_indexes(sql, topics, run))
             .map_err(|error| {
                 QueryError::Other(format!("cannot start a thread for the query: {error}").into())
             })?
@@ -165,7 +172,27 @@ pub fn bind(sql: &str, topics: &[Arc<Topic>], run: &Run) -> Result<Binding> {
     })
 }
 
-fn bind_statement(sql: &str, topics: &[Arc<Topic>], run: &Run) -> Result<Binding> {
+/// A computed key makes SQLite copy its table, so only those get one that turn out to have no index without it.
+fn bind_with_indexes(sql: &str, topics: &[Arc<Topic>], run: &Run) -> Result<Binding> {
+    let mut binding = bind_statement(sql, topics, run, BTreeSet::new())?;
+    if !binding.unindexed_sources.is_empty() {
+        binding = bind_statement(sql, topics, run, binding.unindexed_sources)?;
+    }
+    if !binding.unindexed_sources.is_empty() {
+        run.warn(
+            "a join has no index, and may compare all pairs of records: in an inner or left join, compare values that \
+             each come from one table",
+        );
+    }
+    Ok(binding)
+}
+
+fn bind_statement(
+    sql: &str,
+    topics: &[Arc<Topic>],
+    run: &Run,
+    keyed_sources: BTreeSet<usize>,
+) -> Result<Binding> {
     let select = syntax::parse(sql)?;
     let mut binder = Binder {
         sql,
@@ -176,6 +203,7 @@ fn bind_statement(sql: &str, topics: &[Arc<Topic>], run: &Run) -> Result<Binding
         is_reading_json: false,
         is_within_value: false,
         cast_literals: Vec::new(),
+        keyed_sources,
         binding: Binding::default(),
     };
     let is_explained =

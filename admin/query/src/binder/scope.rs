@@ -1,6 +1,8 @@
 //! The tables of a `select`, and name resolution by SQLite's rules.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
 
 use vltava_model::value_types::ValueType;
 
@@ -29,8 +31,21 @@ pub(super) struct Scope {
     pub aliases: Vec<NamedOperand>,
     /// Set within `on` and `where`, to the parenthesized join that the clause belongs to.
     pub joining_group: Option<usize>,
+    /// The indexes of the sources that this clause joins.
+    pub joined_sources: Range<usize>,
+    /// Whether SQLite chooses the order of its tables.
+    pub may_reorder: bool,
+    /// For each source that an equality joins to an earlier one, whether any of those equalities has an index.
+    pub has_index: BTreeMap<usize, bool>,
+    pub lookups: Vec<Lookup>,
     /// Whether `using` and `natural` were rewritten to `on`.
     pub has_rewritten_using: bool,
+}
+
+/// For a row of one source, an index finds those of another.
+pub(super) struct Lookup {
+    pub from: usize,
+    pub to: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,6 +60,8 @@ pub(super) enum Provider {
 
 pub(super) struct Source {
     pub name: String,
+    /// Where it is in the statement.
+    pub position: usize,
     group_alias: Option<String>,
     pub group: usize,
     pub provider: Provider,
@@ -54,6 +71,12 @@ pub(super) struct Source {
     pub join_keys: BTreeSet<usize>,
     /// Whether a subquery around it has to provide the join keys.
     pub is_wrapped: bool,
+    /// The result columns of that subquery for the join keys of expressions.
+    pub computed_keys: Vec<String>,
+    /// Whether one of the outer joins that are bound so far supplies nulls for it.
+    pub may_be_absent: bool,
+    /// SQLite builds no index for the right side of a `right` or `full` join.
+    pub may_get_index: bool,
 }
 
 pub(super) struct SourceColumn {
@@ -78,33 +101,31 @@ impl Source {
         std::iter::once(&self.name).chain(&self.group_alias).any(|it| it.eq_ignore_ascii_case(name))
     }
 
+    /// The subquery that adds the join keys.
+    fn wrapped(&self) -> String {
+        let is_topic = self.provider != Provider::Subquery;
+        let key = |index: &usize| match (is_topic, join_keys::column_name(*index)) {
+            (true, column) => column,
+            (false, column) => format!("vltava_bucket({}) as {column}", quote(&self.columns[*index].name)),
+        };
+        let fields = self.columns.iter().filter(|it| it.is_hidden).map(|it| quote(&it.name));
+        let added: Vec<_> =
+            fields.chain(self.join_keys.iter().map(key)).chain(self.computed_keys.clone()).collect();
+        // Both endings prevent flattening, after which computed keys would be expressions that SQLite cannot index. The
+        // empty arm lets outer conditions in, which is safe only if each column has one affinity.
+        let ending = if is_topic && self.computed_keys.is_empty() {
+            String::new()
+        } else if self.columns.iter().any(|it| it.operand.of_type.affinity == Affinity::Mixed) {
+            "limit -1 offset 0".to_owned()
+        } else {
+            let count = self.columns.len() + self.join_keys.len() + self.computed_keys.len();
+            format!("union all select {} where 0", vec!["null"; count].join(", "))
+        };
+        format!("(select *, {} from {} as {} {ending})", added.join(", "), self.sql, quote(&self.name))
+    }
+
     pub fn edit(&self, syntax: &syntax::Source) -> Edit {
-        let mut sql = self.sql.clone();
-        if self.is_wrapped && self.provider != Provider::Subquery {
-            let fields = self.columns.iter().filter(|it| it.is_hidden).map(|it| quote(&it.name));
-            let hidden: Vec<_> =
-                fields.chain(self.join_keys.iter().copied().map(join_keys::column_name)).collect();
-            sql = format!("(select *, {} from {sql})", hidden.join(", "));
-        } else if self.is_wrapped {
-            let key = |index: &usize| {
-                format!(
-                    "vltava_bucket({}) as {}",
-                    quote(&self.columns[*index].name),
-                    join_keys::column_name(*index)
-                )
-            };
-            let keys: Vec<_> = self.join_keys.iter().map(key).collect();
-            // Both endings prevent flattening, after which the keys would be expressions that SQLite cannot index. The
-            // empty arm lets outer conditions in, which is safe only if each column has one affinity.
-            let ending = match self.columns.iter().any(|it| it.operand.of_type.affinity == Affinity::Mixed) {
-                true => "limit -1 offset 0".to_owned(),
-                false => format!(
-                    "union all select {} where 0",
-                    vec!["null"; self.columns.len() + keys.len()].join(", ")
-                ),
-            };
-            sql = format!("(select *, {} from {sql} {ending})", keys.join(", "));
-        }
+        let mut sql = if self.is_wrapped { self.wrapped() } else { self.sql.clone() };
         if syntax.alias.is_none() && (self.is_wrapped || self.provider == Provider::Subquery) {
             sql += &format!(" as {}", quote(&self.name));
         }
@@ -229,6 +250,7 @@ impl Binder<'_> {
             let columns = columns.collect();
             self.scope().sources.push(Source {
                 name,
+                position: source.span.start,
                 group_alias: source.group_alias.clone(),
                 group: source.group,
                 provider,
@@ -236,6 +258,9 @@ impl Binder<'_> {
                 columns,
                 join_keys: BTreeSet::new(),
                 is_wrapped: false,
+                computed_keys: Vec::new(),
+                may_be_absent: false,
+                may_get_index: true,
             });
         }
         Ok(())
@@ -316,20 +341,27 @@ impl Binder<'_> {
                 if let Provider::Topic(topic) = source.provider {
                     self.check_spelling(topic, column, name)?;
                 }
-                return Ok(match column.merged.clone().filter(|_| table.is_none()) {
+                let operand = match column.merged.clone().filter(|_| table.is_none()) {
                     Some(merged) if scope.has_rewritten_using => merged,
                     Some(merged) => Operand { sql, ..merged },
                     None if source.provider == Provider::Function => {
                         Operand { sql, ..column.operand.clone() }.with_declared_type()
                     }
                     None => Operand { sql, ..column.operand.clone() },
-                });
+                };
+                let has_local_names = table.is_some_and(|table| !table.eq_ignore_ascii_case(&source.name));
+                return Ok(Operand { has_local_names, ..operand });
             }
             if let Some(alias) =
                 scope.aliases.iter().find(|it| table.is_none() && it.name.eq_ignore_ascii_case(name))
             {
-                let mut operand =
-                    Operand { sql, members: Vec::new(), is_subquery: false, ..alias.operand.clone() };
+                let mut operand = Operand {
+                    sql,
+                    members: Vec::new(),
+                    is_subquery: false,
+                    has_local_names: true,
+                    ..alias.operand.clone()
+                };
                 if operand.is_decimal() {
                     // The result column may yet be collated, or rounded for a compound.
                     operand.column = None;
@@ -341,7 +373,9 @@ impl Binder<'_> {
         // `rowid` has integer affinity. The other unresolved names are constants, such as `true`.
         let is_rowid = crate::text::is_one_of(name, "rowid oid _rowid_");
         let affinity = if is_rowid { Affinity::Numeric } else { Affinity::None };
-        Ok(Operand { sql, of_type: Type { affinity, ..Type::default() }, ..Operand::default() })
+        self.run.has_rowid.fetch_or(is_rowid, Relaxed);
+        let of_type = Type { affinity, ..Type::default() };
+        Ok(Operand { sql, of_type, has_local_names: true, ..Operand::default() })
     }
 
     /// Reports the fields that `name` could mean, but does not.

@@ -1,6 +1,7 @@
 //! Binds common tables, compounds and result columns.
 
 use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
 
 use vltava_model::value_types::ValueType;
 
@@ -212,7 +213,9 @@ impl Binder<'_> {
     }
 
     fn arm(&mut self, arm: &Arm, order: &[Expr], edits: &mut Vec<Edit>) -> Result<Results> {
+        self.run.has_joins.fetch_or(arm.sources.len() > 1, Relaxed);
         self.enter(&arm.sources)?;
+        self.scope().begin_joins(&arm.joins);
         self.bind_using(&arm.joins, edits);
         let mut columns = Vec::new();
         let mut stars = Vec::new();
@@ -237,9 +240,12 @@ impl Binder<'_> {
         self.scope().aliases = aliases;
         for join in &arm.joins {
             self.scope().joining_group = Some(join.group);
+            self.scope().joined_sources = join.left.start..join.right.end;
             self.rewrite_all(&join.on, edits)?;
+            self.scope().finish_join(join);
         }
         self.scope().joining_group = Some(0);
+        self.scope().joined_sources = 0..arm.sources.len();
         self.rewrite_all(&arm.filter, edits)?;
         self.scope().joining_group = None;
         for expr in &arm.groups {
@@ -254,6 +260,7 @@ impl Binder<'_> {
             edits.push(Edit { span: term.span.clone(), sql: self.order_term(term, &columns)? });
         }
         let scope = self.scopes.pop().unwrap_or_default();
+        self.binding.unindexed_sources.extend(scope.unindexed_sources());
         if scope.changes_columns() {
             edits.extend(stars);
         }

@@ -68,7 +68,10 @@ pub enum SourceKind {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum JoinKind {
-    InnerOrLeft,
+    Inner,
+    /// An inner join whose tables SQLite does not swap.
+    Cross,
+    Left,
     Right,
     Full,
 }

@@ -121,16 +121,20 @@ impl Parser<'_> {
             let mut natural = None;
             let mut keeps_left = false;
             let mut keeps_right = false;
+            let mut is_cross = false;
             while !self.eat(", join") {
                 keeps_left |= self.is(0, "left full");
                 keeps_right |= self.is(0, "right full");
+                is_cross |= self.is(0, "cross");
                 let start = self.start();
                 if self.take()?.eq_ignore_ascii_case("natural") {
                     natural = Some(start..self.end());
                 }
             }
             let kind = match (keeps_left, keeps_right) {
-                (_, false) => JoinKind::InnerOrLeft,
+                (false, false) if is_cross => JoinKind::Cross,
+                (false, false) => JoinKind::Inner,
+                (true, false) => JoinKind::Left,
                 (false, true) => JoinKind::Right,
                 (true, true) => JoinKind::Full,
             };

@@ -179,7 +179,7 @@ impl Generator {
         let join = self.pick(JOINS);
         let link = self.link("a.", "b.");
         let pair = "a.partition, a.offset, quote(a.id), b.partition, b.offset, quote(b.key)";
-        let select = match self.0.random_range(0..15) {
+        let select = match self.0.random_range(0..17) {
             0 | 1 => {
                 format!("select offset, quote({}) from {a} where {}", self.scalar(""), self.condition(""))
             }
@@ -227,6 +227,11 @@ impl Generator {
             12 => format!(
                 "select a.key, e.key, b.offset from {a} a, json_each(a.value->'tags') e left join {b} b on «b.key = e.value¦{}»",
                 joined("b.key", "e.value")
+            ),
+            15 => format!("select offset from {a} where {} order by offset desc limit 3", self.condition("")),
+            16 => format!(
+                "select {} from {a}",
+                self.pick(&["count(*)", "min(offset)", "max(offset)", "count(key)"])
             ),
             _ => format!(
                 "select timestamp from {a} where {} {} select key from {b}",

@@ -1,6 +1,7 @@
 //! Statements over topics in memory.
 
 mod binding;
+mod costs;
 mod decimals;
 mod differential;
 mod types;
@@ -15,6 +16,7 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use vltava_filter::{Counts, Filter, RecordParts};
 use vltava_model::batch::{NO_TIMESTAMP, RecordHeader};
+use vltava_proto::v1::SearchOutput;
 
 use crate::*;
 
@@ -27,6 +29,7 @@ const FIRST_MS: i64 = 1_796_083_200_000;
 struct Memory {
     topics: BTreeMap<String, Vec<Row>>,
     searches: Mutex<Vec<(String, usize)>>,
+    accesses: Mutex<Vec<(RowOrder, SearchOutput)>>,
 }
 
 impl Topics for Memory {
@@ -51,14 +54,28 @@ impl Topics for Memory {
                 && filter.matches_typed(&parts, &types, &mut Counts::default())
         };
         let mut rows: Vec<Row> = self.topics[topic].iter().filter(is_hit).cloned().collect();
-        if let Some(count) = selection.sample {
-            rows.reverse();
-            rows.truncate(count as usize);
+        match selection.order {
+            RowOrder::ByPartition => {}
+            RowOrder::LowestOffsetFirst => rows.sort_by_key(|row| row.offset),
+            RowOrder::HighestOffsetFirst => rows.sort_by_key(|row| std::cmp::Reverse(row.offset)),
+            RowOrder::Sample(count) => {
+                rows.reverse();
+                rows.truncate(count as usize);
+            }
         }
-        self.searches
+        for row in &mut rows {
+            match selection.filter.output() {
+                SearchOutput::Records => {}
+                SearchOutput::WithoutValues => (row.value, row.value_types) = (None, None),
+                SearchOutput::Nothing => *row = Row::default(),
+            }
+        }
+        let is_sample = matches!(selection.order, RowOrder::Sample(_));
+        self.searches.lock().unwrap().extend((!is_sample).then(|| (topic.to_owned(), rows.len())));
+        self.accesses
             .lock()
             .unwrap()
-            .extend(selection.sample.is_none().then(|| (topic.to_owned(), rows.len())));
+            .extend((!is_sample).then(|| (selection.order, selection.filter.output())));
         Ok(Box::new(rows.chunks(7).map(|rows| Ok(rows.to_vec())).collect::<Vec<_>>().into_iter()))
     }
 }

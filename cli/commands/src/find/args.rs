@@ -128,7 +128,7 @@ impl FindArgs {
             since_ms: self.since,
             until_ms: self.until,
             batch_span_ms: self.batch_span.map(|span| span.as_millis().try_into().unwrap_or(u64::MAX)),
-            passes_encoded: false,
+            ..SearchFilter::default()
         })
     }
 

@@ -10,7 +10,8 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use vltava_client::Admin;
 use vltava_model::locking::MutexExt;
-use vltava_query::{BoxError, Chunks, QueryError, Row, Selection, Topics};
+use vltava_proto::v1::SearchOutput;
+use vltava_query::{BoxError, Chunks, QueryError, Row, RowOrder, Selection, Topics};
 use vltava_search::{DecodedRecord, Order, PartitionRange, Ranges, Search, SearchOptions, Searcher, Totals};
 
 use crate::command_timeout::{WaitMode, run_with_timeout};
@@ -69,14 +70,20 @@ fn row(DecodedRecord { record, key, value }: DecodedRecord) -> Row {
     }
 }
 
-/// Ends when nobody takes the chunks.
-async fn feed(mut search: Search, chunks: mpsc::Sender<Chunk>) {
+/// Ends when nobody takes the chunks. If the brokers only count the records, each becomes a blank row.
+async fn feed(mut search: Search, is_counting: bool, chunks: mpsc::Sender<Chunk>) {
+    let mut row_count = 0;
     loop {
-        let rows: Vec<Row> =
+        let mut rows: Vec<Row> =
             std::iter::from_fn(|| search.next_decoded_hit()).take(CHUNK_ROWS).map(row).collect();
+        if is_counting {
+            let missing = search.totals().searched_records - row_count;
+            rows.resize_with(missing.min(CHUNK_ROWS as u64) as usize, Row::default);
+        }
+        row_count += rows.len() as u64;
         let has_more_hits = rows.len() == CHUNK_ROWS;
         if chunks.send(Ok((rows, search.totals().clone(), search.share_done()))).await.is_err()
-            || search.is_done()
+            || (search.is_done() && !has_more_hits)
         {
             return;
         }
@@ -173,7 +180,7 @@ impl Topics for ClusterTopics {
     fn search(
         &self,
         topic: &str,
-        Selection { offsets, filter, sample }: Selection,
+        Selection { offsets, filter, order }: Selection,
     ) -> Result<Chunks, BoxError> {
         let topic = Arc::<str>::from(topic);
         let ranges = (0..).zip(offsets).map(|(partition, offsets)| PartitionRange {
@@ -181,11 +188,17 @@ impl Topics for ClusterTopics {
             partition,
             offsets,
         });
-        let order = if sample.is_some() { Order::NewestFirst } else { Order::ByPartition };
+        let (order, sample) = match order {
+            RowOrder::ByPartition => (Order::ByPartition, None),
+            RowOrder::LowestOffsetFirst => (Order::LowestOffsetFirst, None),
+            RowOrder::HighestOffsetFirst => (Order::HighestOffsetFirst, None),
+            RowOrder::Sample(count) => (Order::NewestFirst, Some(count)),
+        };
+        let is_counting = filter.output() == SearchOutput::Nothing;
         let options = SearchOptions { filter, order, hits_max: sample.unwrap_or(u64::MAX) };
         let search = self.wait(self.searcher.search(Ranges(ranges.collect()), options))?;
         let ((sender, mut chunks), topics) = (mpsc::channel(8), self.clone());
-        let mut feeder = Some(self.runtime.spawn(feed(search, sender)));
+        let mut feeder = Some(self.runtime.spawn(feed(search, is_counting, sender)));
         let place = sample.is_none().then(|| {
             let mut statement = self.statement();
             statement.totals.push(Totals::default());

@@ -5,6 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use vltava_model::Offset;
 use vltava_model::batch::{Batch, BatchError, BatchHeader, Compression, HEADER_BYTES, RecordView};
+use vltava_proto::v1::SearchOutput;
 
 use crate::filter::{Counts, Filter, RecordParts};
 
@@ -38,7 +39,10 @@ impl Filter {
             has_no_hit
         };
         let (end, is_compressed) = (at + header.length, header.compression != Compression::None);
-        if !is_compressed && passes_over(&bytes[at + HEADER_BYTES..end]) {
+        // Counting needs only the header.
+        if (!is_compressed || self.output == SearchOutput::Nothing)
+            && passes_over(&bytes[at + HEADER_BYTES..end])
+        {
             return Ok(None);
         }
         let mut records = Batch::parse(bytes.slice(at..end))?.records()?;
@@ -46,14 +50,13 @@ impl Filter {
             return Ok(None);
         }
         let mut refused = None;
-        records.visit_while(|record, timestamp_ms| {
+        records.visit_while(|mut record, timestamp_ms| {
             let before = *counts;
             let parts =
                 RecordParts { timestamp_ms, key: record.key, value: record.value, headers: record.headers() };
-            if offsets.contains(&record.offset)
-                && self.matches(&parts, counts)
-                && !take(record, timestamp_ms, before)
-            {
+            let is_hit = offsets.contains(&record.offset) && self.matches(&parts, counts);
+            record.value.take_if(|_| self.output == SearchOutput::WithoutValues);
+            if is_hit && self.output != SearchOutput::Nothing && !take(record, timestamp_ms, before) {
                 (*counts, refused) = (before, Some(record.offset));
             }
             refused.is_none() && record.offset.next() < offsets.end

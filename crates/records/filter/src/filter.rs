@@ -1,16 +1,18 @@
 //! The conditions of a search, and one record against them.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::ops::{AddAssign, RangeInclusive, Sub};
 
 use bytes::Bytes;
 use vltava_model::batch::NO_TIMESTAMP;
 use vltava_model::value_types::{ValueType, ValueTypes};
-use vltava_proto::v1::{Header, SearchFilter};
+use vltava_proto::v1::{Header, SearchFilter, SearchOutput};
 
 use crate::fields::Field;
 use crate::json::Lookup;
-use crate::path::PathError;
+use crate::members::Members;
+use crate::path::{JsonPath, PathError};
 use crate::text_finder::TextFinder;
 
 /// Of keys, and of one field.
@@ -39,6 +41,9 @@ pub struct Filter {
     texts: Vec<TextFinder>,
     headers: Vec<Header>,
     fields: Vec<Field>,
+    /// The first name of each field's path.
+    members: Members,
+    pub(crate) output: SearchOutput,
     /// `None` admits records without a timestamp, too.
     timestamps: Option<RangeInclusive<i64>>,
     batch_span_ms: Option<u64>,
@@ -93,8 +98,17 @@ impl<'a, H: Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone> RecordParts<'
 
 impl Filter {
     pub fn new(filter: &SearchFilter) -> Result<Self, FilterError> {
-        let SearchFilter { keys, texts, headers, fields, since_ms, until_ms, batch_span_ms, passes_encoded } =
-            filter;
+        let SearchFilter {
+            keys,
+            texts,
+            headers,
+            fields,
+            since_ms,
+            until_ms,
+            batch_span_ms,
+            passes_encoded,
+            output: _,
+        } = filter;
         if keys.len() > OPERANDS_MAX {
             return Err(FilterError::TooMany("keys", OPERANDS_MAX));
         }
@@ -116,6 +130,8 @@ impl Filter {
             texts: texts.iter().map(|it| TextFinder::new(&it.text, it.ignores_case)).collect(),
             headers: headers.clone(),
             fields: fields.iter().map(Field::new).collect::<Result<_, _>>()?,
+            members: Members::new(fields.iter().filter_map(|it| it.path.first().cloned()).collect()),
+            output: filter.output(),
             timestamps: since_ms.or(*until_ms).map(|_| {
                 since_ms.unwrap_or(i64::MIN + 1)..=until_ms.map_or(i64::MAX, |ms| ms.saturating_sub(1))
             }),
@@ -136,7 +152,8 @@ impl Filter {
 
     /// Whether a matching record can be among these, by their bytes as a batch has them.
     pub(crate) fn may_match_in(&self, records: &[u8]) -> bool {
-        self.needle.as_ref().is_none_or(|needle| needle.may_be_in(records))
+        self.output != SearchOutput::Nothing
+            && self.needle.as_ref().is_none_or(|needle| needle.may_be_in(records))
     }
 
     #[inline]
@@ -195,10 +212,15 @@ impl Filter {
         counts: &mut Counts,
     ) -> bool {
         let type_of = |json: &str| -> Option<ValueType> { types?.of(value?, json.as_bytes()) };
+        let outline = OnceCell::new();
+        let find = |value, path: &JsonPath| {
+            let outline = outline.get_or_init(|| self.members.outline(value));
+            path.or_dotted(value, self.members.lookup(value, outline, &path.names))
+        };
         let has_key = self.keys.is_empty() || key.is_some_and(|key| self.keys.contains(key));
         has_key
             && self.texts.iter().all(|text| [value, key].into_iter().flatten().any(|part| text.is_in(part)))
-            && self.fields.iter().all(|field| match value.map(|value| field.path.lookup(value)) {
+            && self.fields.iter().all(|field| match value.map(|value| find(value, &field.path)) {
                 Some(Lookup::Found(json)) => field.is_met_by(json, type_of(json)),
                 found => {
                     counts.values_not_json += u64::from(found == Some(Lookup::NotJson));

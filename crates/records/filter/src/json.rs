@@ -55,12 +55,12 @@ pub fn lookup<'a>(json: &'a [u8], path: &[String]) -> Lookup<'a> {
     }
 }
 
-fn without_byte_order_mark(json: &str) -> &str {
+pub(crate) fn without_byte_order_mark(json: &str) -> &str {
     json.strip_prefix(BYTE_ORDER_MARK).unwrap_or(json)
 }
 
 /// Overwrites `NaN` and `Infinity` with digits, so that all offsets stay valid. `None` if there is neither.
-fn mask_non_finite(json: &str) -> Option<String> {
+pub(crate) fn mask_non_finite(json: &str) -> Option<String> {
     const WORDS: [&str; 2] = ["NaN", "Infinity"];
     if !json.trim_start().starts_with(['{', '[']) || !WORDS.iter().any(|word| json.contains(word)) {
         return None;

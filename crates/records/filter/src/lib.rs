@@ -11,13 +11,14 @@
 //! | [`times`] | decoded dates and times as instants |
 //! | `decimals` | the exact order of decimals |
 //! | `fields` | conditions on fields of JSON |
-//! | [`json`] | finds a field |
+//! | [`json`], `members` | find one field, or several with one parse |
 
 mod batch;
 mod decimals;
 mod fields;
 mod filter;
 pub mod json;
+mod members;
 mod path;
 mod spelling;
 #[cfg(test)]
@@ -29,6 +30,7 @@ pub use batch::BatchSearch;
 pub use decimals::decimal_key;
 pub use fields::{parse_field, parse_header};
 pub use filter::{Counts, Filter, FilterError, OPERANDS_MAX, RecordParts, TEXT_BYTES_MAX};
+pub use members::{Members, Outline};
 pub use path::{JsonPath, PathError};
 
 /// The filter semantics that a broker reports in its search responses.

@@ -43,7 +43,11 @@ impl JsonPath {
 
     /// If the nested field `log.level` is missing, a top-level member of that name is used.
     pub fn lookup<'a>(&self, json: &'a [u8]) -> Lookup<'a> {
-        let found = json::lookup(json, &self.names);
+        self.or_dotted(json, json::lookup(json, &self.names))
+    }
+
+    /// Completes [`Self::lookup`] from what was `found` at the nested path.
+    pub(crate) fn or_dotted<'a>(&self, json: &'a [u8], found: Lookup<'a>) -> Lookup<'a> {
         let [first, _, ..] = &self.names[..] else { return found };
         // This check spares most records a second parse.
         let has_dotted_name =
