@@ -15,11 +15,12 @@ use vltava_model::batch::{Batch, BatchError, BatchHeader, HEADER_BYTES};
 use vltava_model::configs::share::AcquirePolicy;
 use vltava_model::{ErrorCode, Offset, Refusal};
 
+use super::current_batch::Part;
 use super::dead_letters::headers::RedrivenFilter;
 use super::downloads::Downloads;
 use super::expiry::Expiry;
 use super::queue::Queue;
-use super::trim::trim;
+use super::trim::{trim, trim_part};
 
 /// The smallest read: less saves nothing.
 const READ_BYTES_MIN: usize = 8 << 10;
@@ -95,8 +96,8 @@ pub async fn acquire(
             isolation,
             role: ReadRole::Leader,
         };
-        let Some(read) = downloads.read(state, position).await else { return Ok(None) };
-        let slice = match read {
+        let Some(read) = read(state, queue, &position, room, downloads).await else { return Ok(None) };
+        let Part { slice, unpacked_from } = match read {
             // The log start or the epoch has changed meanwhile.
             Err(Refusal { code: ErrorCode::OffsetOutOfRange | ErrorCode::FencedLeaderEpoch, .. }) => continue,
             read => read?,
@@ -130,7 +131,11 @@ pub async fn acquire(
             let batches = contents.batches_with(&slice.bytes, &acquired);
             let mut delivery =
                 Delivery { batches, acquired, needs_isolation: budget.quota.has_isolated_record() };
-            if let Err(error) = trim(&mut delivery.batches, &delivery.acquired).await {
+            let trimmed = match unpacked_from {
+                Some(compression) => trim_part(&mut delivery.batches, &delivery.acquired, compression).await,
+                None => trim(&mut delivery.batches, &delivery.acquired).await,
+            };
+            if let Err(error) = trimmed {
                 // The member holds the records, so it has to get them. Its client reports the error.
                 tracing::warn!(
                     partition = shared.name(), %offset, %error,
@@ -144,6 +149,29 @@ pub async fn acquire(
             return Ok(Some(delivery));
         }
     }
+}
+
+/// Reads for a delivery of `room` records. `None` if they have to be downloaded first.
+async fn read(
+    state: &Arc<BrokerState>,
+    queue: &Queue,
+    position: &Position,
+    room: usize,
+    downloads: &mut Downloads,
+) -> Option<Result<Part, Refusal>> {
+    // Kafka's policy acquires up to the end of a stored batch.
+    let current =
+        (queue.config.load().acquire_policy != AcquirePolicy::Kafka).then_some(&queue.current_batch);
+    if let Some(part) = current.and_then(|it| it.read(position)) {
+        return Some(Ok(part));
+    }
+    let slice = downloads.read(state, position.clone()).await?;
+    if let (Some(current), Ok(slice)) = (current, &slice)
+        && let Some(part) = current.replace(position, slice, room, &state.memory.relay_prefetch).await
+    {
+        return Some(Ok(part));
+    }
+    Some(slice.map(|slice| Part { slice, unpacked_from: None }))
 }
 
 /// What a part of the log has for a share group: no markers, no aborted records if those were looked up, and

@@ -6,6 +6,7 @@
 //! | [`session`] | the partitions of one member on this broker: its fetches and acknowledgements |
 //! | `session_partitions` | which partitions of a session a fetch can skip |
 //! | [`delivery`] | reads the records that a member can get, and acquires them |
+//! | `current_batch` | keeps a large batch unpacked while it is delivered in small pieces |
 //! | `trim` | removes the records that a member has not acquired from its batches |
 //! | [`downloads`] | the reads of a fetch that wait for the remote store |
 //! | [`expiry`] | whether a record's time to live is over |
@@ -16,6 +17,7 @@
 //! | [`registry`] | all open queues |
 //! | [`queue`] | the state machine of one queue, as requests and its task share it |
 
+mod current_batch;
 pub mod dead_letters;
 pub mod delivery;
 pub mod downloads;

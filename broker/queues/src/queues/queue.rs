@@ -23,6 +23,8 @@ use vltava_model::configs::share::ShareConfig;
 use vltava_model::locking::MutexExt;
 use vltava_model::{ErrorCode, LeaderEpoch, Refusal, Time, TopicPartition};
 
+use super::current_batch::CurrentBatch;
+
 pub struct Queue {
     pub group: GroupId,
     pub handle: PartitionHandle,
@@ -31,6 +33,7 @@ pub struct Queue {
     pub config: ArcSwap<ShareConfig>,
     /// The average of the last read, which sizes the next one.
     pub bytes_per_record: AtomicUsize,
+    pub(super) current_batch: CurrentBatch,
     /// Why its dead letters can't be written, when that has lasted for a while.
     pub dead_letter_error: ArcSwapOption<Refusal>,
     opened_at: Instant,
@@ -57,6 +60,7 @@ impl Queue {
             epoch: AtomicU32::new(epoch.get()),
             config: ArcSwap::from_pointee(config),
             bytes_per_record: AtomicUsize::new(0),
+            current_batch: CurrentBatch::default(),
             dead_letter_error: ArcSwapOption::empty(),
             opened_at: Instant::now(),
             phase: Mutex::new(Phase::Loading(BTreeSet::new())),

@@ -1,6 +1,7 @@
 //! A share session: the partitions that one member fetches from this broker, and the records that it holds. They are
 //! released when it ends.
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -27,6 +28,8 @@ use super::registry::Queues;
 use super::session_partitions::SessionPartitions;
 
 const PARTITIONS_MAX: usize = 20_000;
+/// The least number of partitions that a fetch tries before it looks at all of them.
+const FIRST_PARTITIONS_MIN: usize = 8;
 
 pub struct ShareSession {
     queues: Arc<Queues>,
@@ -50,6 +53,14 @@ pub struct ShareSession {
 
 /// What a fetch has found in a partition.
 pub type Fetched = (TopicPartition, Result<Delivery, Refusal>);
+
+struct OpenQueues {
+    /// In the order of their partitions.
+    queues: Vec<Arc<Queue>>,
+    /// Of the partitions that have no queue.
+    errors: Vec<Fetched>,
+    are_all: bool,
+}
 
 /// Limits of a fetch, over all its partitions.
 #[derive(Clone, Copy, Debug)]
@@ -122,17 +133,16 @@ impl ShareSession {
             partitions.add(*partition);
         }
         partitions.unpark(forgotten.iter().copied());
-        for partition in forgotten {
-            partitions.active.entry(*partition).and_modify(|known| known.is_forgotten = true);
-        }
-        partitions.active.retain(|_, known| {
+        let SessionPartitions { active, forgotten: all_forgotten, .. } = partitions;
+        all_forgotten.extend(forgotten);
+        all_forgotten.retain(|partition| {
+            let queue = active.get(partition).and_then(Option::as_ref);
             let is_held =
-                |queue: &Arc<Queue>| queue.with(|it, _| it.is_held_by(&self.holder)) == Ok(Some(true));
-            let stays = !known.is_forgotten || known.queue.as_ref().is_some_and(is_held);
-            if !stays && let Some(queue) = &known.queue {
+                queue.is_some_and(|it| it.with(|it, _| it.is_held_by(&self.holder)) == Ok(Some(true)));
+            if !is_held && let Some(queue) = active.remove(partition).flatten() {
                 queue.leave(&self.holder);
             }
-            stays
+            is_held
         });
         Ok(())
     }
@@ -165,15 +175,16 @@ impl ShareSession {
         limits: FetchLimits,
         mut grant: impl FnMut(usize) -> Option<usize>,
     ) -> Vec<Fetched> {
-        let (mut queues, mut results) = self.open_queues(caller);
+        // With a backlog in many partitions, a small fetch then costs no more than with one.
+        let first_count = (limits.min_bytes <= 1).then(|| limits.demand.records.max(FIRST_PARTITIONS_MIN));
+        let OpenQueues { mut queues, errors: mut results, mut are_all } =
+            self.open_queues(caller, first_count);
         let state = &self.queues.state;
         let download_wait = state.remote.as_ref().map(|remote| remote.config.fetch_wait).unwrap_or_default();
         let download_deadline = limits.deadline.max(Instant::now() + download_wait);
         let mut has_waited = false;
         loop {
-            // Records of partitions that are no longer fetched count towards the allowance too.
-            let joined: Vec<_> =
-                self.partitions().iter().flat_map(SessionPartitions::active_queues).cloned().collect();
+            let joined = self.joined(if are_all { None } else { Some(&queues) });
             // Register before checking, so that no wakeup is missed.
             let signals = joined.iter().flat_map(|queue| [queue.changed(), queue.handle.shared().changed()]);
             let mut signals: Vec<_> =
@@ -196,6 +207,10 @@ impl ShareSession {
                 return results;
             }
             grant(0);
+            if !are_all {
+                OpenQueues { queues, errors: results, are_all } = self.open_queues(caller, None);
+                continue;
+            }
             let any = poll_fn(|context| {
                 let is_signalled = signals.iter_mut().any(|signal| signal.as_mut().poll(context).is_ready());
                 if is_signalled { Poll::Ready(()) } else { Poll::Pending }
@@ -239,15 +254,36 @@ impl ShareSession {
             })
     }
 
+    /// The queues that count towards the allowance, including those that are no longer fetched. If a fetch tries `only` some,
+    /// the others count if they are in use.
+    fn joined(&self, only: Option<&[Arc<Queue>]>) -> Vec<Arc<Queue>> {
+        let partitions = self.partitions();
+        let Some(partitions) = &*partitions else { return Vec::new() };
+        let Some(only) = only else { return partitions.active_queues().cloned().collect() };
+        let is_tried = |partition: &TopicPartition| {
+            only.binary_search_by_key(partition, |it| it.handle.partition()).is_ok()
+        };
+        let others =
+            partitions.in_use.iter().filter(|it| !is_tried(it)).filter_map(|it| partitions.queue(*it));
+        only.iter().chain(others).cloned().collect()
+    }
+
     /// `None` without any queue.
     fn quota(&self, joined: &[Arc<Queue>], demand: Demand) -> Option<Quota> {
         let settings = Settings::from(&**joined.first()?.config.load());
+        let mut in_use = BTreeSet::new();
         let usages = joined.iter().filter_map(|queue| {
             let log_end = queue.handle.shared().readable_end(queue.isolation());
+            let usage = queue.with(|machine, _| {
+                in_use.extend(machine.is_held_by(&self.holder).then(|| queue.handle.partition()));
+                machine.take_usage(&self.holder, log_end)
+            });
             // The member holds nothing in a closed queue.
-            queue.with(|machine, _| machine.take_usage(&self.holder, log_end)).ok().flatten()
+            usage.ok().flatten()
         });
-        Some(self.allowance.locked().quota(usages.sum(), demand, &settings))
+        let usage = usages.sum();
+        self.partitions().as_mut()?.in_use = in_use;
+        Some(self.allowance.locked().quota(usage, demand, &settings))
     }
 
     /// Tries each queue once, until the budget is used up.
@@ -267,6 +303,9 @@ impl ShareSession {
             if results.is_empty() {
                 *lock(&self.last_served) = Some(queue.handle.partition());
             }
+            if let Some(partitions) = &mut *self.partitions() {
+                partitions.in_use.insert(queue.handle.partition());
+            }
             results.push((queue.handle.partition(), result));
             if !budget.is_unused && (budget.quota.is_used_up() || budget.bytes == 0) {
                 break;
@@ -275,31 +314,37 @@ impl ShareSession {
         results
     }
 
-    /// The queues of the partitions that are fetched and not parked, in order, and the errors of those that have none.
-    fn open_queues(&self, caller: &Caller) -> (Vec<Arc<Queue>>, Vec<Fetched>) {
+    /// Opens the partitions that are fetched and not parked, or if possible only the next `count` of them.
+    fn open_queues(&self, caller: &Caller, count: Option<usize>) -> OpenQueues {
         let state = &self.queues.state;
         let mut queues = Vec::new();
         let mut errors = Vec::new();
         let mut partitions = self.partitions();
-        let Some(partitions) = &mut *partitions else { return (queues, errors) };
+        let Some(partitions) = &mut *partitions else { return OpenQueues { queues, errors, are_all: true } };
         partitions.unpark_if_older(state.image.load().offset());
         partitions.unpark(self.changed.take());
-        for (partition, known) in partitions.active.iter_mut().filter(|(_, known)| !known.is_forgotten) {
+        let next_few = count.and_then(|count| partitions.next_few(*lock(&self.last_served), count));
+        let are_all = next_few.is_none();
+        let mut wanted = next_few.unwrap_or_else(|| partitions.check_all());
+        wanted.retain(|partition| !partitions.forgotten.contains(partition));
+        wanted.sort_unstable();
+        for partition in wanted {
+            let joined = partitions.active.entry(partition).or_default();
             let is_over = |queue: &mut Arc<Queue>| queue.is_closed() || queue.check_leader(state).is_err();
-            if let Some(over) = known.queue.take_if(is_over) {
+            if let Some(over) = joined.take_if(is_over) {
                 over.leave(&self.holder);
             }
-            let queue = readable(state, caller, *partition).and_then(|handle| match &known.queue {
+            let queue = readable(state, caller, partition).and_then(|handle| match joined {
                 Some(queue) => Ok(queue.clone()),
                 None => self.queues.join(&self.group, &handle, &self.holder),
             });
             match queue {
-                Ok(queue) => queues.push(known.queue.insert(queue).clone()),
-                Err(refusal) => errors.push((*partition, Err(refusal))),
+                Ok(queue) => queues.push(joined.insert(queue).clone()),
+                Err(refusal) => errors.push((partition, Err(refusal))),
             }
         }
         queues.retain(|queue| !partitions.try_park(queue, &self.holder, &self.changed));
-        (queues, errors)
+        OpenQueues { queues, errors, are_all }
     }
 
     /// Makes waiting and later fetches return at once without records, which the member would not receive.

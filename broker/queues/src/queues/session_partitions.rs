@@ -1,7 +1,8 @@
 //! The partitions of one share session. Those without unfinished records are parked: fetches skip them until their log
 //! or their queue changes (ADR 58).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use vltava_broker_core::requests::read::ReadRole;
@@ -11,14 +12,6 @@ use vltava_model::{MetadataOffset, TopicPartition};
 
 use super::queue::Queue;
 
-#[derive(Default)]
-pub struct ActivePartition {
-    /// The queue that it has joined.
-    pub queue: Option<Arc<Queue>>,
-    /// Set when the member no longer fetches from it. It stays while the member holds records of it.
-    pub is_forgotten: bool,
-}
-
 struct ParkedQueue {
     queue: Arc<Queue>,
     _triggers: [SlotTrigger; 2],
@@ -26,10 +19,17 @@ struct ParkedQueue {
 
 #[derive(Default)]
 pub struct SessionPartitions {
-    pub active: BTreeMap<TopicPartition, ActivePartition>,
+    /// Each with the queue that the member has joined.
+    pub active: BTreeMap<TopicPartition, Option<Arc<Queue>>>,
     parked: BTreeMap<TopicPartition, ParkedQueue>,
     /// The metadata under which the parked partitions were authorized.
     metadata: MetadataOffset,
+    /// Whether a fetch has looked at all partitions since one was added, or the metadata changed.
+    is_checked: bool,
+    /// The partitions that may have usage to report: the member has got records of them, and has not finished all.
+    pub in_use: BTreeSet<TopicPartition>,
+    /// The active partitions that the member no longer fetches from. They stay while it holds records of them.
+    pub forgotten: BTreeSet<TopicPartition>,
 }
 
 impl SessionPartitions {
@@ -41,21 +41,34 @@ impl SessionPartitions {
 
     /// A parked partition stays parked, because a fetch may be waiting for its change.
     pub fn add(&mut self, partition: TopicPartition) {
-        if !self.parked.contains_key(&partition) {
-            self.active.entry(partition).or_default().is_forgotten = false;
+        self.forgotten.remove(&partition);
+        if self.queue(partition).is_none() {
+            self.active.insert(partition, None);
+            self.is_checked = false;
         }
     }
 
     pub fn queue(&self, partition: TopicPartition) -> Option<&Arc<Queue>> {
-        self.parked
-            .get(&partition)
-            .map(|it| &it.queue)
-            .or_else(|| self.active.get(&partition)?.queue.as_ref())
+        self.parked.get(&partition).map(|it| &it.queue).or_else(|| self.active.get(&partition)?.as_ref())
     }
 
     /// The member holds records only in these.
     pub fn active_queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
-        self.active.values().filter_map(|known| known.queue.as_ref())
+        self.active.values().flatten()
+    }
+
+    /// The next `count` active partitions after `last`, which a fetch can try before it looks at all of them. `None` if there are
+    /// hardly more, or if one may have an error or a queue to join.
+    pub fn next_few(&self, last: Option<TopicPartition>, count: usize) -> Option<Vec<TopicPartition>> {
+        let later = self.active.range((last.map_or(Unbounded, Excluded), Unbounded));
+        let next = later.chain(&self.active).map(|(partition, _)| *partition).take(count);
+        (self.is_checked && self.active.len() / 2 > count).then(|| next.collect())
+    }
+
+    /// For a fetch that looks at every active partition.
+    pub fn check_all(&mut self) -> Vec<TopicPartition> {
+        self.is_checked = true;
+        self.active.keys().copied().collect()
     }
 
     pub fn all_queues(&self) -> impl Iterator<Item = &Arc<Queue>> {
@@ -66,8 +79,7 @@ impl SessionPartitions {
     pub fn unpark(&mut self, partitions: impl IntoIterator<Item = TopicPartition>) -> Vec<Arc<Queue>> {
         let unparked = partitions.into_iter().filter_map(|partition| {
             let queue = self.parked.remove(&partition)?.queue;
-            self.active
-                .insert(partition, ActivePartition { queue: Some(queue.clone()), is_forgotten: false });
+            self.active.insert(partition, Some(queue.clone()));
             Some(queue)
         });
         unparked.collect()
@@ -76,6 +88,7 @@ impl SessionPartitions {
     /// New metadata may have revoked a permission.
     pub fn unpark_if_older(&mut self, metadata: MetadataOffset) {
         if std::mem::replace(&mut self.metadata, metadata) != metadata {
+            self.is_checked = false;
             self.unpark(self.parked.keys().copied().collect::<Vec<_>>());
         }
     }
@@ -114,11 +127,24 @@ mod tests {
     use futures_util::FutureExt;
     use vltava_broker_testing as testing;
     use vltava_coordinator::share_partition::SharePartition;
-    use vltava_model::Offset;
     use vltava_model::configs::share::ShareConfig;
+    use vltava_model::{Offset, PartitionIndex, TopicId};
     use vltava_storage::MemoryStorage;
 
     use super::*;
+
+    #[test]
+    fn a_fetch_tries_the_next_few_partitions_unless_one_is_new() {
+        let partition = |index| TopicPartition::new(TopicId::new(1), PartitionIndex::new(index));
+        let mut partitions = SessionPartitions::default();
+        (0..10).for_each(|index| partitions.add(partition(index)));
+        assert_eq!(partitions.next_few(None, 3), None);
+        assert_eq!(partitions.check_all().len(), 10);
+        assert_eq!(partitions.next_few(Some(partition(7)), 3), Some([8, 9, 0].map(partition).into()));
+        assert_eq!(partitions.next_few(None, 5), None);
+        partitions.unpark_if_older(MetadataOffset::new(7));
+        assert_eq!(partitions.next_few(None, 3), None, "a permission may have been revoked");
+    }
 
     #[tokio::test]
     async fn a_drained_queue_is_parked_until_its_log_grows() {
@@ -140,5 +166,8 @@ mod tests {
         tokio::time::timeout(std::time::Duration::from_secs(60), changed.wait()).await.unwrap();
         assert_eq!(partitions.unpark([handle.partition()]).len(), 1);
         assert!(!partitions.try_park(&queue, &holder, &changed));
+        partitions.check_all();
+        partitions.add(handle.partition());
+        assert!(partitions.is_checked, "Kafka's clients name a partition again with each acknowledgement");
     }
 }

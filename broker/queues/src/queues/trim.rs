@@ -13,13 +13,36 @@ const RATIO_MIN: u64 = 4;
 const BYTES_MIN: usize = 1 << 10;
 /// Handing less to another thread costs more than the work itself.
 const INLINE_BYTES_MAX: usize = 128 << 10;
+/// Compressing less saves a few packets at most, and setting up a codec costs more than sending them.
+const COMPRESSED_BYTES_MIN: usize = 4 << 10;
 
+/// Leaves the batches as they are if that costs less.
 pub async fn trim(batches: &mut Bytes, acquired: &[AcquiredRecords]) -> Result<(), BatchError> {
     let records: u64 = read::headers(batches).map(|header| u64::from(header.record_count)).sum();
     let wanted: u64 = acquired.iter().map(|run| run.last.since(run.first) + 1).sum();
     if batches.len() < BYTES_MIN || wanted * RATIO_MIN > records {
         return Ok(());
     }
+    rewrite(batches, acquired).await
+}
+
+/// Trims an uncompressed part of a stored batch, and gives it the compression of that batch again.
+pub async fn trim_part(
+    part: &mut Bytes,
+    acquired: &[AcquiredRecords],
+    compression: Compression,
+) -> Result<(), BatchError> {
+    rewrite(part, acquired).await?;
+    if compression != Compression::None && part.len() >= COMPRESSED_BYTES_MIN {
+        let plain = part.clone();
+        if let Some(compressed) = offload(move || Batch::parse(plain)?.with_compression(compression)).await {
+            *part = compressed?.into_bytes();
+        }
+    }
+    Ok(())
+}
+
+async fn rewrite(batches: &mut Bytes, acquired: &[AcquiredRecords]) -> Result<(), BatchError> {
     let stored = batches.clone();
     let is_compressed = read::headers(&stored).any(|header| header.compression != Compression::None);
     if !is_compressed && stored.len() <= INLINE_BYTES_MAX {
@@ -27,13 +50,18 @@ pub async fn trim(batches: &mut Bytes, acquired: &[AcquiredRecords]) -> Result<(
         return Ok(());
     }
     let acquired = acquired.to_vec();
-    match vltava_threads::offload(move || only_acquired(stored, &acquired)).await {
-        Ok(trimmed) => *batches = trimmed?,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The runtime is shutting down, and whole batches are correct too.
-        Err(_) => {}
+    if let Some(trimmed) = offload(move || only_acquired(stored, &acquired)).await {
+        *batches = trimmed?;
     }
     Ok(())
+}
+
+/// `None` if the runtime is shutting down. Batches are correct as they are, too.
+pub async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    match vltava_threads::offload(work).await {
+        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        result => result.ok(),
+    }
 }
 
 /// To a client, the result looks like compacted batches.

@@ -27,7 +27,7 @@ pub const UNREAD_RESPONSES: MemoryPool =
     pool("unread-responses", 12, "Those that their gRPC clients do not read");
 pub const RELAY_RECORDS: MemoryPool = pool("relay-records", 4, "The requests of `PubSub` publishers");
 pub const RELAY_PREFETCH: MemoryPool =
-    pool("relay-prefetch", 4, "Records that are read ahead for subscribers");
+    pool("relay-prefetch", 4, "Records that are read ahead for subscribers and share groups");
 pub const RELAY_RESPONSES: MemoryPool =
     pool("relay-responses", 4, "Unsent responses of `PubSub` and `Queue`");
 pub const RELAY_UNREAD: MemoryPool =

@@ -25,6 +25,7 @@ mod recompress;
 mod record;
 #[cfg(test)]
 mod tests;
+mod unpacked;
 mod varint;
 mod view;
 
@@ -38,6 +39,7 @@ pub use header::{Author, BatchHeader, HEADER_BYTES, MAGIC, PREFIX_BYTES, Produce
 pub use marker::{EndMarker, TransactionResult};
 pub use reader::{MAX_DECOMPRESSED_BYTES, NO_TIMESTAMP, Records, RecordsSummary};
 pub use record::{MAX_RECORD_HEADERS, Record, RecordHeader, record_len_bound};
+pub use unpacked::UnpackedBatch;
 pub use view::{EncodedRecord, HeaderViews, RecordView};
 
 use crate::{LeaderEpoch, Offset};
