@@ -117,6 +117,10 @@ impl Jobs {
         self.surplus.front().into_iter().chain(&self.next_isolated).map(|it| it.due).min()
     }
 
+    pub fn held_count(&self) -> usize {
+        self.held.len()
+    }
+
     pub fn has_surplus(&self) -> bool {
         !self.surplus.is_empty()
     }

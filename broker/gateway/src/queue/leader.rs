@@ -1,6 +1,6 @@
 //! A worker's share session at one leader.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -10,14 +10,14 @@ use tokio_stream::wrappers::UnboundedReceiverStream;
 use vltava_broker_core::peers::Route;
 use vltava_broker_core::state::BrokerState;
 use vltava_broker_grpc::share::messages::partition_to_proto;
-use vltava_model::{NodeId, Refusal, TopicPartition};
+use vltava_model::{Level, NodeId, Refusal, TopicPartition};
 use vltava_proto::v1::share_consume_request::Action;
 use vltava_proto::v1::share_consume_response::Event;
 use vltava_proto::v1::{
-    AcknowledgeRecords, AcknowledgedRange, CloseShareSession, FetchShared, OpenShareSession,
-    PartitionAcknowledgements, RecordFormat, ShareConsumeRequest, SharedPartitions,
+    CloseShareSession, FetchShared, OpenShareSession, RecordFormat, ShareConsumeRequest, SharedPartitions,
 };
 
+use super::acknowledgements::Acknowledgements;
 use crate::relay::RelayedStream;
 
 /// Counts the sessions of a worker.
@@ -28,13 +28,12 @@ pub type SessionEvent = (SessionId, Result<Event, Refusal>);
 
 pub struct LeaderSession {
     pub leader: NodeId,
-    /// `None` once it is ended. Bounded by `unconfirmed`, and by the deliveries.
+    /// `None` once it is ended. Bounded by the acknowledgements without a result, and by the deliveries.
     requests: Option<mpsc::UnboundedSender<ShareConsumeRequest>>,
     partitions: BTreeSet<TopicPartition>,
     /// The records of its last fetch; `None` if the leader has used some of them.
     asked: Option<u32>,
-    /// For each acknowledgement without a result, the job that the worker is told about.
-    pub unconfirmed: VecDeque<Option<u64>>,
+    pub acknowledgements: Acknowledgements,
     task: AbortHandle,
 }
 
@@ -51,9 +50,14 @@ impl LeaderSession {
             // The worker may be gone.
             let _ = events.send((id, Err(refusal))).await;
         });
-        let (partitions, unconfirmed, task) = (BTreeSet::new(), VecDeque::new(), task.abort_handle());
-        let session =
-            Self { leader, requests: Some(requests), partitions, asked: Some(0), unconfirmed, task };
+        let session = Self {
+            leader,
+            requests: Some(requests),
+            partitions: BTreeSet::new(),
+            asked: Some(0),
+            acknowledgements: Acknowledgements::default(),
+            task: task.abort_handle(),
+        };
         session.send(Action::Open(OpenShareSession {
             group_id,
             format: RecordFormat::Plain.into(),
@@ -91,19 +95,15 @@ impl LeaderSession {
         self.asked = None;
     }
 
-    pub fn acknowledge(&mut self, partition: TopicPartition, range: AcknowledgedRange, job: Option<u64>) {
-        let of_partition =
-            PartitionAcknowledgements { partition: Some(partition_to_proto(partition)), ranges: vec![range] };
-        // Results come in order.
-        self.send(Action::Acknowledge(AcknowledgeRecords {
-            correlation_id: 0,
-            partitions: vec![of_partition],
-        }));
-        self.unconfirmed.push_back(job);
+    pub fn send_acknowledgements(&mut self, level: Level) {
+        while let Some(message) = self.acknowledgements.take_message(level) {
+            self.send(Action::Acknowledge(message));
+        }
     }
 
     /// The leader confirms what it has got, and ends the stream. It takes back the remaining records.
-    pub fn end(&mut self) {
+    pub fn end(&mut self, level: Level) {
+        self.send_acknowledgements(level);
         self.send(Action::Close(CloseShareSession {}));
         self.requests = None;
     }

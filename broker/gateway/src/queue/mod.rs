@@ -8,12 +8,15 @@
 //! | [`job_memory`] | the memory for jobs that have not been sent |
 //! | [`turns`] | which leaders are asked for records |
 //! | [`leader`] | the share session at one leader |
+//! | [`acknowledgements`], [`linger`] | what is sent to a leader together, and when |
 //! | [`membership`] | heartbeats |
 //! | [`setup`] | the configs and the dead-letter topic of a new group |
 
+mod acknowledgements;
 mod job_memory;
 mod jobs;
 mod leader;
+mod linger;
 mod membership;
 mod setup;
 mod turns;
@@ -36,8 +39,8 @@ use vltava_proto::v1::{WorkRequest, WorkResponse};
 
 use self::worker::Worker;
 
-/// Responses that may wait for the connection.
-const OUT_QUEUE: usize = 16;
+/// Responses that may wait for the connection, and so share one write.
+const OUT_QUEUE: usize = 256;
 
 #[derive(Clone)]
 pub struct QueueService {

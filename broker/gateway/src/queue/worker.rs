@@ -33,6 +33,7 @@ use vltava_proto::v1::{
 use super::job_memory::{JobMemory, JobPermits};
 use super::jobs::{Jobs, Lock};
 use super::leader::{LeaderSession, SessionEvent, SessionId};
+use super::linger::Linger;
 use super::membership::{self, Assignment};
 use super::setup;
 use super::turns::Turns;
@@ -61,6 +62,7 @@ pub struct Worker {
     last_session: SessionId,
     events: (mpsc::Sender<SessionEvent>, mpsc::Receiver<SessionEvent>),
     turns: Turns,
+    linger: Linger,
     jobs: Jobs,
     memory: JobMemory,
     /// When the partitions are next matched with their leaders.
@@ -118,6 +120,7 @@ impl Worker {
             last_session: 0,
             events: mpsc::channel(1),
             turns: Turns::default(),
+            linger: Linger::default(),
             jobs,
             memory: JobMemory::new(memory),
             route_at: None,
@@ -147,6 +150,7 @@ impl Worker {
     /// Returns whether the worker has sent `close`.
     async fn serve(&mut self, mut inbound: Streaming<WorkRequest>) -> Result<bool, Status> {
         let mut published = self.state.metadata_published();
+        let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         loop {
             let now = Instant::now();
             if self.route_at.take_if(|at| *at <= now).is_some() {
@@ -158,8 +162,14 @@ impl Worker {
             if !self.jobs.has_surplus() {
                 self.memory.release();
             }
-            let wake_at = [self.ask(now), self.route_at, self.jobs.next_due()].into_iter().flatten().min();
-            let unconfirmed: usize = self.sessions.values().map(|it| it.unconfirmed.len()).sum();
+            let unsent = self.sessions.values().map(|it| it.acknowledgements.unsent()).sum();
+            let ask_at = self.linger.deadline(unsent, self.jobs.held_count(), now).or_else(|| self.ask(now));
+            let wake_at = [ask_at, self.route_at, self.jobs.next_due()].into_iter().flatten().min();
+            let unconfirmed: usize = self.sessions.values().map(|it| it.acknowledgements.unconfirmed()).sum();
+            // Setting a timer may wake another thread, so the same one serves all turns.
+            if let Some(at) = wake_at.filter(|at| *at != timer.deadline()) {
+                timer.as_mut().reset(at);
+            }
             tokio::select! {
                 message = inbound.message(), if unconfirmed < UNCONFIRMED_MAX => match message?.map(|it| it.action) {
                     None => return Ok(false),
@@ -170,7 +180,7 @@ impl Worker {
                 // The sender ends only after an error, which stays in the assignment.
                 _ = self.assignment.changed() => self.route_at = Some(now),
                 _ = published.changed() => self.route_at = Some(now),
-                () = tokio::time::sleep_until(wake_at.unwrap_or(now)), if wake_at.is_some() => {}
+                () = &mut timer, if wake_at.is_some() => {}
                 () = self.memory.advance() => {}
                 () = self.out.closed() => return Ok(false),
             }
@@ -185,7 +195,7 @@ impl Worker {
         }
         self.jobs = Jobs::default();
         self.memory.release();
-        self.sessions.values_mut().for_each(LeaderSession::end);
+        self.sessions.values_mut().for_each(|session| session.end(self.state.image().level()));
         while !self.sessions.is_empty()
             && let Some(event) = self.events.1.recv().await
         {
@@ -275,16 +285,18 @@ impl Worker {
     /// The worker gets no result for this.
     fn acknowledge(&mut self, lock: Lock, acknowledge_type: AcknowledgeType) {
         if let Some(session) = self.sessions.get_mut(&lock.session) {
-            session.acknowledge(lock.partition, range(acknowledge_type, lock.offset), None);
+            session.acknowledgements.add(lock.partition, range(acknowledge_type, lock.offset), None);
         }
     }
 
-    /// Grants the leaders credit for as many records as there is room for. Returns the time at which that has to be repeated.
+    /// Sends the acknowledgements, and grants the leaders credit for as many records as there is room for. Returns the time at
+    /// which that has to be repeated.
     fn ask(&mut self, now: Instant) -> Option<Instant> {
         let throttled_until = Some(self.throttled_until).filter(|until| *until > now);
         let room = if throttled_until.is_some() || self.memory.is_waiting() { 0 } else { self.jobs.room() };
         let only = if room > 0 { self.turns.only(now) } else { None };
         for (id, session) in &mut self.sessions {
+            session.send_acknowledgements(self.state.image.load().level());
             session.ask_for(if only.is_none_or(|(only, _)| only == *id) { room } else { 0 });
         }
         throttled_until.or(only.map(|(_, until)| until))
@@ -334,7 +346,7 @@ impl Worker {
             && let Some(session) = self.sessions.get_mut(&lock.session)
         {
             let range = AcknowledgedRange { reason, delay_ms, ..range(acknowledge_type, lock.offset) };
-            session.acknowledge(lock.partition, range, Some(id));
+            session.acknowledgements.add(lock.partition, range, Some(id));
             return Ok(());
         }
         self.report_lost(vec![id]).await
@@ -352,8 +364,10 @@ impl Worker {
                 return self.add_jobs(id, delivered).await;
             }
             Ok(LeaderEvent::Acknowledged(result)) => {
-                let Some(job) = session.unconfirmed.pop_front().flatten() else { return Ok(()) };
-                return self.send_result(job, result.errors.into_iter().find_map(|it| it.error)).await;
+                for JobResult { id, error } in session.acknowledgements.confirm(result) {
+                    self.send_result(id, error).await?;
+                }
+                return Ok(());
             }
             Ok(LeaderEvent::Failed(failed)) => {
                 session.mark_failed(
@@ -363,12 +377,12 @@ impl Worker {
                 Refusal::new(status::code_of(&error), error.message)
             }
             Err(refusal) => {
-                let unconfirmed = std::mem::take(&mut session.unconfirmed);
+                let unconfirmed = std::mem::take(&mut session.acknowledgements).into_jobs();
                 self.sessions.remove(&id);
                 let watched = self.jobs.lose(|lock| lock.session == id);
                 self.report_lost(watched).await?;
                 self.turns.served(id);
-                for job in unconfirmed.into_iter().flatten() {
+                for job in unconfirmed {
                     self.send_result(job, Some(refusal.clone().into())).await?;
                 }
                 refusal

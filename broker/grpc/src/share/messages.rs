@@ -27,7 +27,11 @@ pub fn partition_to_proto(partition: TopicPartition) -> SharedPartition {
 }
 
 pub fn partition_error(partition: TopicPartition, refusal: Refusal) -> SharedPartitionError {
-    SharedPartitionError { partition: Some(partition_to_proto(partition)), error: Some(refusal.into()) }
+    SharedPartitionError {
+        partition: Some(partition_to_proto(partition)),
+        error: Some(refusal.into()),
+        index: None,
+    }
 }
 
 pub fn acknowledgement(range: &AcknowledgedRange) -> Result<Acknowledgement, Refusal> {

@@ -27,7 +27,7 @@ use vltava_proto::v1::share_consume_request::Action;
 use vltava_proto::v1::share_consume_response::Event;
 use vltava_proto::v1::{
     AcknowledgeRecords, DeliveredRecords, OpenShareSession, RecordFormat, RecordsAcknowledged,
-    ShareConsumeRequest, SharedPartitions,
+    ShareConsumeRequest, SharedPartitionError, SharedPartitions,
 };
 
 use super::messages::{self, invalid, partition_error, partition_to_proto};
@@ -250,9 +250,13 @@ impl MemberStream {
     async fn confirm(&self, mut unconfirmed: mpsc::Receiver<Unconfirmed>) -> Result<(), Status> {
         while let Some(Unconfirmed { correlation_id, partitions }) = unconfirmed.recv().await {
             let mut errors = Vec::new();
-            for (partition, applied) in partitions {
-                let stored = async { applied?.wait(&self.state).await };
-                errors.extend(stored.await.err().map(|refusal| partition_error(partition, refusal)));
+            for (index, (partition, applied)) in (0..).zip(partitions) {
+                if let Err(refusal) = async { applied?.wait(&self.state).await }.await {
+                    errors.push(SharedPartitionError {
+                        index: Some(index),
+                        ..partition_error(partition, refusal)
+                    });
+                }
             }
             self.send(Event::Acknowledged(RecordsAcknowledged { correlation_id, errors }), None).await?;
         }
@@ -358,8 +362,9 @@ impl MemberStream {
         let mut unpacker = Unpacker::new(batches, first.first, Offset::MAX).map_err(unreadable)?;
         loop {
             // A few bytes may decompress to many, which must not block a runtime worker.
-            let unpacked =
-                vltava_threads::offload(move || (unpacker.next_chunk(PLAIN_BYTES), unpacker)).await;
+            let is_compressed = unpacker.is_compressed();
+            let unpack = move || (unpacker.next_chunk(PLAIN_BYTES), unpacker);
+            let unpacked = if is_compressed { vltava_threads::offload(unpack).await } else { Ok(unpack()) };
             let (chunk, rest) =
                 unpacked.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
             let chunk = chunk.map_err(unreadable)?;
