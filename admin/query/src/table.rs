@@ -41,7 +41,7 @@ struct Table {
 
 struct Plan {
     conditions: Arc<[Condition]>,
-    access: Access,
+    access: ScanShape,
     /// Those of its first run, while they are the same in every run; these go to the brokers. Never those of a join.
     constants: Option<Vec<Option<Vec<Value>>>>,
     kept: Option<Kept>,
@@ -49,7 +49,7 @@ struct Plan {
 
 /// How a plan wants its rows.
 #[derive(Clone, Copy)]
-struct Access {
+struct ScanShape {
     order: RowOrder,
     output: SearchOutput,
 }
@@ -97,7 +97,7 @@ impl Table {
         self.plans.locked()
     }
 
-    fn access(&self, info: &IndexInfo) -> Access {
+    fn access(&self, info: &IndexInfo) -> ScanShape {
         let has_joins = self.run.has_joins.load(Relaxed);
         let mut terms = info.order_bys().map(|term| {
             (usize::try_from(term.column()).ok().and_then(|it| self.columns.get(it)), term.is_order_by_desc())
@@ -118,12 +118,12 @@ impl Table {
         } else {
             SearchOutput::WithoutValues
         };
-        Access { order, output }
+        ScanShape { order, output }
     }
 
     fn search<'a>(
         &self,
-        access: Access,
+        access: ScanShape,
         conditions: impl Iterator<Item = (&'a Condition, &'a Vec<Value>)>,
     ) -> Result<Chunks, QueryError> {
         let mut ranges = Vec::new();

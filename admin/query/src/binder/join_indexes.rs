@@ -1,7 +1,7 @@
 //! Gives the equalities of joins an index. SQLite indexes only columns, so a bucket becomes a column of its table wherever
 //! that is needed and possible.
 
-use super::scope::{Lookup, Provider, Scope, Source, SourceId};
+use super::scope::{IndexLookup, Provider, Scope, Source, SourceId};
 use super::{Affinity, Binder, Operand};
 use crate::join_keys;
 use crate::syntax::{Join, JoinKind};
@@ -135,7 +135,7 @@ impl Binder<'_> {
             if let (true, Some(from), Some(to)) =
                 (to.is_indexed, self.own_source(from.operand), self.own_source(to.operand))
             {
-                self.scope().lookups.push(Lookup { from, to });
+                self.scope().lookups.push(IndexLookup { from, to });
             }
         }
     }

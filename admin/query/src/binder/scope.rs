@@ -37,13 +37,13 @@ pub(super) struct Scope {
     pub may_reorder: bool,
     /// For each source that an equality joins to an earlier one, whether any of those equalities has an index.
     pub has_index: BTreeMap<usize, bool>,
-    pub lookups: Vec<Lookup>,
+    pub lookups: Vec<IndexLookup>,
     /// Whether `using` and `natural` were rewritten to `on`.
     pub has_rewritten_using: bool,
 }
 
 /// For a row of one source, an index finds those of another.
-pub(super) struct Lookup {
+pub(super) struct IndexLookup {
     pub from: usize,
     pub to: usize,
 }

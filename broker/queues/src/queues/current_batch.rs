@@ -10,6 +10,7 @@ use vltava_broker_core::requests::read::{self, Isolation, Position, Slice};
 use vltava_commitlog::log::AbortedBatches;
 use vltava_model::LeaderEpoch;
 use vltava_model::batch::{Batch, Compression, UnpackedBatch};
+use vltava_threads::{joined, offload};
 
 /// The memory must not depend on members that may never fetch again.
 const LIFETIME: Duration = Duration::from_secs(1);
@@ -19,9 +20,9 @@ const DELIVERIES_MIN: u64 = 4;
 const RECORDS_MIN: u32 = 64;
 
 #[derive(Default)]
-pub struct CurrentBatch(Arc<ArcSwapOption<Kept>>);
+pub struct CurrentBatch(Arc<ArcSwapOption<CachedBatch>>);
 
-struct Kept {
+struct CachedBatch {
     batch: UnpackedBatch,
     epoch: Option<LeaderEpoch>,
     isolation: Isolation,
@@ -29,23 +30,23 @@ struct Kept {
 }
 
 /// A part of the log.
-pub struct Part {
+pub struct DeliverySlice {
     pub slice: Slice,
     /// If the slice is an uncompressed piece of one stored batch, the compression of that batch.
     pub unpacked_from: Option<Compression>,
 }
 
-impl Kept {
-    fn part(&self, position: &Position) -> Option<Part> {
+impl CachedBatch {
+    fn part(&self, position: &Position) -> Option<DeliverySlice> {
         let is_valid = self.epoch == position.epoch && self.isolation == position.isolation;
         let part = is_valid.then(|| self.batch.part(position.offset, position.max_bytes))??;
         let slice = Slice { next: part.header().end_offset(), bytes: part.into_bytes(), aborted: Vec::new() };
-        Some(Part { slice, unpacked_from: Some(self.batch.header().compression) })
+        Some(DeliverySlice { slice, unpacked_from: Some(self.batch.header().compression) })
     }
 }
 
 impl CurrentBatch {
-    pub fn read(&self, position: &Position) -> Option<Part> {
+    pub fn read(&self, position: &Position) -> Option<DeliverySlice> {
         self.0.load().as_ref()?.part(position)
     }
 
@@ -56,7 +57,7 @@ impl CurrentBatch {
         slice: &Slice,
         room: usize,
         memory: &PermitPool,
-    ) -> Option<Part> {
+    ) -> Option<DeliverySlice> {
         let header = read::headers(&slice.bytes).next()?;
         let deliveries = header.end_offset().since(position.offset) / room as u64;
         // A record that is delivered again must not displace the batch that new ones come from.
@@ -71,13 +72,14 @@ impl CurrentBatch {
         }
         let stored = slice.bytes.slice(..header.length);
         // The usual path reports a batch that cannot be read.
-        let batch = super::trim::offload(move || Batch::parse(stored)?.unpack()).await?.ok()?;
+        let batch = joined(offload(move || Batch::parse(stored)?.unpack())).await.ok()?;
         // Uncompressed records keep the whole read in memory, and the buffer of others has grown by doubling.
         let bytes =
             if header.compression == Compression::None { slice.bytes.len() } else { 2 * batch.bytes() };
         // Subscribers read ahead less while the pool is short.
         let _memory = memory.take(bytes).filter(|_| !memory.is_short());
-        let kept = Arc::new(Kept { batch, epoch: position.epoch, isolation: position.isolation, _memory });
+        let kept =
+            Arc::new(CachedBatch { batch, epoch: position.epoch, isolation: position.isolation, _memory });
         if kept._memory.is_some() {
             self.0.store(Some(kept.clone()));
             let (current, expiring) = (self.0.clone(), Arc::downgrade(&kept));

@@ -15,7 +15,7 @@ use vltava_model::batch::{Batch, BatchError, BatchHeader, HEADER_BYTES};
 use vltava_model::configs::share::AcquirePolicy;
 use vltava_model::{ErrorCode, Offset, Refusal};
 
-use super::current_batch::Part;
+use super::current_batch::DeliverySlice;
 use super::dead_letters::headers::RedrivenFilter;
 use super::downloads::Downloads;
 use super::expiry::Expiry;
@@ -97,7 +97,7 @@ pub async fn acquire(
             role: ReadRole::Leader,
         };
         let Some(read) = read(state, queue, &position, room, downloads).await else { return Ok(None) };
-        let Part { slice, unpacked_from } = match read {
+        let DeliverySlice { slice, unpacked_from } = match read {
             // The log start or the epoch has changed meanwhile.
             Err(Refusal { code: ErrorCode::OffsetOutOfRange | ErrorCode::FencedLeaderEpoch, .. }) => continue,
             read => read?,
@@ -158,7 +158,7 @@ async fn read(
     position: &Position,
     room: usize,
     downloads: &mut Downloads,
-) -> Option<Result<Part, Refusal>> {
+) -> Option<Result<DeliverySlice, Refusal>> {
     // Kafka's policy acquires up to the end of a stored batch.
     let current =
         (queue.config.load().acquire_policy != AcquirePolicy::Kafka).then_some(&queue.current_batch);
@@ -171,7 +171,7 @@ async fn read(
     {
         return Some(Ok(part));
     }
-    Some(slice.map(|slice| Part { slice, unpacked_from: None }))
+    Some(slice.map(|slice| DeliverySlice { slice, unpacked_from: None }))
 }
 
 /// What a part of the log has for a share group: no markers, no aborted records if those were looked up, and

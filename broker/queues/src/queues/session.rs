@@ -54,7 +54,7 @@ pub struct ShareSession {
 /// What a fetch has found in a partition.
 pub type Fetched = (TopicPartition, Result<Delivery, Refusal>);
 
-struct OpenQueues {
+struct FetchQueues {
     /// In the order of their partitions.
     queues: Vec<Arc<Queue>>,
     /// Of the partitions that have no queue.
@@ -177,7 +177,7 @@ impl ShareSession {
     ) -> Vec<Fetched> {
         // With a backlog in many partitions, a small fetch then costs no more than with one.
         let first_count = (limits.min_bytes <= 1).then(|| limits.demand.records.max(FIRST_PARTITIONS_MIN));
-        let OpenQueues { mut queues, errors: mut results, mut are_all } =
+        let FetchQueues { mut queues, errors: mut results, mut are_all } =
             self.open_queues(caller, first_count);
         let state = &self.queues.state;
         let download_wait = state.remote.as_ref().map(|remote| remote.config.fetch_wait).unwrap_or_default();
@@ -208,7 +208,7 @@ impl ShareSession {
             }
             grant(0);
             if !are_all {
-                OpenQueues { queues, errors: results, are_all } = self.open_queues(caller, None);
+                FetchQueues { queues, errors: results, are_all } = self.open_queues(caller, None);
                 continue;
             }
             let any = poll_fn(|context| {
@@ -315,12 +315,12 @@ impl ShareSession {
     }
 
     /// Opens the partitions that are fetched and not parked, or if possible only the next `count` of them.
-    fn open_queues(&self, caller: &Caller, count: Option<usize>) -> OpenQueues {
+    fn open_queues(&self, caller: &Caller, count: Option<usize>) -> FetchQueues {
         let state = &self.queues.state;
         let mut queues = Vec::new();
         let mut errors = Vec::new();
         let mut partitions = self.partitions();
-        let Some(partitions) = &mut *partitions else { return OpenQueues { queues, errors, are_all: true } };
+        let Some(partitions) = &mut *partitions else { return FetchQueues { queues, errors, are_all: true } };
         partitions.unpark_if_older(state.image.load().offset());
         partitions.unpark(self.changed.take());
         let next_few = count.and_then(|count| partitions.next_few(*lock(&self.last_served), count));
@@ -344,7 +344,7 @@ impl ShareSession {
             }
         }
         queues.retain(|queue| !partitions.try_park(queue, &self.holder, &self.changed));
-        OpenQueues { queues, errors, are_all }
+        FetchQueues { queues, errors, are_all }
     }
 
     /// Makes waiting and later fetches return at once without records, which the member would not receive.

@@ -6,6 +6,7 @@ use vltava_broker_core::requests::read;
 use vltava_coordinator::share_partition::AcquiredRecords;
 use vltava_model::Offset;
 use vltava_model::batch::{Batch, BatchError, Compression, FilterOptions};
+use vltava_threads::{joined, offload};
 
 /// Batches are rewritten if at most one in so many of their records was acquired. Sending them as stored needs no copy.
 const RATIO_MIN: u64 = 4;
@@ -35,9 +36,8 @@ pub async fn trim_part(
     rewrite(part, acquired).await?;
     if compression != Compression::None && part.len() >= COMPRESSED_BYTES_MIN {
         let plain = part.clone();
-        if let Some(compressed) = offload(move || Batch::parse(plain)?.with_compression(compression)).await {
-            *part = compressed?.into_bytes();
-        }
+        *part =
+            joined(offload(move || Batch::parse(plain)?.with_compression(compression))).await?.into_bytes();
     }
     Ok(())
 }
@@ -50,18 +50,8 @@ async fn rewrite(batches: &mut Bytes, acquired: &[AcquiredRecords]) -> Result<()
         return Ok(());
     }
     let acquired = acquired.to_vec();
-    if let Some(trimmed) = offload(move || only_acquired(stored, &acquired)).await {
-        *batches = trimmed?;
-    }
+    *batches = joined(offload(move || only_acquired(stored, &acquired))).await?;
     Ok(())
-}
-
-/// `None` if the runtime is shutting down. Batches are correct as they are, too.
-pub async fn offload<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
-    match vltava_threads::offload(work).await {
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        result => result.ok(),
-    }
 }
 
 /// To a client, the result looks like compacted batches.
