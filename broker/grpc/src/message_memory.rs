@@ -451,12 +451,12 @@ mod tests {
             stall(10).await;
         }
         assert!(pool.used_bytes() < pool.max_bytes() / 2);
-        for sent in [4 << 20, LENGTH as usize] {
+        for sent in [4 << 20, LENGTH as usize, LENGTH as usize] {
             stall(sent).await;
         }
-        assert!(pool.max_bytes() - pool.used_bytes() < 6 << 20, "they hold the reserve too");
+        assert_eq!(pool.waiters(), 1, "they hold the reserve too");
         let whole = tokio::time::timeout(Duration::from_secs(3), pool.acquire(None, 6 << 20)).await;
-        assert!(whole.is_ok() && stalled.len() == 102);
+        assert!(whole.is_ok() && stalled.len() == 103);
         assert!(stalled.join_next().await.is_some());
     }
 }

@@ -8,7 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 use vltava_broker_core::request_memory::{
-    ARRIVAL_BYTES_PER_SECOND_MIN, OVERDUE_CHECK_INTERVAL, RequestCharge,
+    ARRIVAL_PAUSE_MAX, OVERDUE_CHECK_INTERVAL, RequestCharge, arrival_time_max,
 };
 
 use super::lazy_timeout::lazy_timeout;
@@ -18,9 +18,6 @@ const REQUEST_MIN: usize = 8;
 
 /// The length and the API key of a request.
 const PREFIX_BYTES: usize = 6;
-
-/// The longest pause within a request. The whole request gets that, and its time at the lowest rate.
-const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Why a frame could not be read; the connection is then closed.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +76,7 @@ pub async fn read_key(stream: &mut (impl AsyncRead + Unpin), length: usize) -> R
     if length < REQUEST_MIN {
         return Err(FrameError::TooShort(length));
     }
-    let key = lazy_timeout(STALL_TIMEOUT, stream.read_i16()).await;
+    let key = lazy_timeout(ARRIVAL_PAUSE_MAX, stream.read_i16()).await;
     Ok(key.map_err(|_| FrameError::Stalled(length))??)
 }
 
@@ -121,7 +118,7 @@ async fn read_body(
 ) -> Result<BytesMut, FrameError> {
     let mut body = BytesMut::new();
     let mut capacity = 0;
-    let mut time_left = STALL_TIMEOUT + Duration::from_secs(length as u64) / ARRIVAL_BYTES_PER_SECOND_MIN;
+    let mut time_left = arrival_time_max(length);
     let mut silence = Duration::ZERO;
     while body.len() < length {
         if body.len() >= capacity {
@@ -144,7 +141,7 @@ async fn read_body(
             Err(_) => silence += OVERDUE_CHECK_INTERVAL,
         }
         time_left = time_left.saturating_sub(began.elapsed());
-        if silence >= STALL_TIMEOUT || time_left.is_zero() {
+        if silence >= ARRIVAL_PAUSE_MAX || time_left.is_zero() {
             return Err(FrameError::Stalled(length));
         }
         if charge.as_mut().is_some_and(|charge| charge.is_overdue(body.len())) {

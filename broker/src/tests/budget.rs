@@ -20,10 +20,10 @@ fn large_request() -> ProduceRequest {
     ProduceRequest { topic: ORDERS.into(), payload: Some(records), ..Default::default() }
 }
 
-/// Takes the reserve, and all but `bytes` of the rest.
+/// Takes all but `bytes` of the memory that complete requests can get.
 async fn leave_free(pool: &RequestPool, bytes: usize) -> [RequestCharge; 2] {
     let reserve = pool.acquire(None, pool.max_bytes()).await;
-    [reserve, pool.acquire(None, pool.max_bytes() - pool.used_bytes() - bytes - 1).await]
+    [reserve, pool.acquire(None, pool.max_bytes() / 4 * 3 - bytes - 1).await]
 }
 
 async fn write_backlog(broker: &Broker) {
@@ -302,9 +302,12 @@ async fn an_unfinished_call_keeps_its_memory_until_its_whole_connection_stalls()
         while pool.used_bytes() == 0 {
             tokio::task::yield_now().await;
         }
-        let _reserve = pool.acquire(None, pool.max_bytes()).await;
-        let mut partial = pool.begin(None, pool.max_bytes() / 2, 1);
-        partial.grow(pool.max_bytes() / 4).await;
+        // Two slow requests find the pool short, and only the first gets their reserve.
+        let _complete = pool.acquire(None, pool.max_bytes() / 2).await;
+        let [mut first, mut second] = [(); 2].map(|()| pool.begin(None, pool.max_bytes(), 1));
+        tokio::join!(first.grow(0), second.grow(0));
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        first.grow(first.capacity()).await;
         let observing = async {
             let mut log = log_client::LogClient::new(broker.channel.clone());
             for _ in 0..30 {
@@ -317,7 +320,7 @@ async fn an_unfinished_call_keeps_its_memory_until_its_whole_connection_stalls()
             unfinished.await.unwrap().unwrap()
         };
         let response = tokio::select! {
-            _ = pool.acquire(None, pool.max_bytes()) => unreachable!("the reserve is taken"),
+            () = second.grow(second.capacity()) => unreachable!("their reserve is taken"),
             response = observing => response,
         };
         assert_eq!(Status::from_header_map(response.headers()).unwrap().code(), tonic::Code::Unavailable);

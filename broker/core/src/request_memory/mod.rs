@@ -1,5 +1,6 @@
 //! Memory for requests and their responses, which all clients of a broker share. [`memory_pools`] defines the pools.
 
+mod arrival;
 mod requests;
 mod responses;
 mod streams;
@@ -11,7 +12,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use vltava_node::memory_pools::{self, MemoryPool};
 use vltava_transport::WindowBudget;
 
-pub use self::requests::{ARRIVAL_BYTES_PER_SECOND_MIN, OVERDUE_CHECK_INTERVAL, RequestCharge, RequestPool};
+pub use self::arrival::{ARRIVAL_PAUSE_MAX, arrival_time_max};
+pub use self::requests::{OVERDUE_CHECK_INTERVAL, RequestCharge, RequestPool};
 pub use self::responses::ResponseMemory;
 pub use self::streams::{ResponsePermit, StreamMemory};
 use crate::channel::RequestWindows;

@@ -1,8 +1,12 @@
 //! A pool for requests, which are charged from their first byte to their response.
 //!
 //! A request is charged for its buffer, which grows as it arrives. Partial requests can therefore fill the pool, and none
-//! could finish. So a request that finds the pool full waits for the *reserve*, from which it takes all that it still needs.
-//! It then never waits again. While partial requests keep others waiting, those of a stalled connection are given up.
+//! could finish. So a request that finds the pool full waits for a *reserve*, from which it takes all that it still needs.
+//! It then never waits again.
+//!
+//! *Slow* requests are kept out of the way of the others: they grow only while half of the pool is free, and have a reserve
+//! of their own. A request is known to be slow only once it holds memory. If that does not fit into the share of the slow
+//! ones, and others wait for it, the request is given up.
 //!
 //! Waiting connections get equal shares, so a flood that fills the pool hardly delays a client that sends little.
 
@@ -12,11 +16,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::arrival::Arrival;
 use super::kib;
 use crate::fair_queue::FairQueue;
 
-/// The reserve is this fraction of the pool.
-const RESERVE_DIVISOR: usize = 4;
+/// Each reserve is this fraction of the pool.
+const RESERVE_DIVISOR: usize = 8;
 
 /// While at least half of the pool is free, a buffer starts with up to this size. Growing it would copy it, and clients'
 /// requests have about 1 MiB by default.
@@ -24,12 +29,6 @@ const GENEROUS_BYTES: usize = 2 << 20;
 
 /// Otherwise it starts with this size.
 const FIRST_BYTES: usize = 4 << 10;
-
-/// The lowest rate at which a connection makes progress. At it, a request of 1 MB outlasts the default timeouts of clients.
-pub const ARRIVAL_BYTES_PER_SECOND_MIN: u32 = 16 << 10;
-
-/// A connection has stalled once it has fallen behind that rate by this time. A burst earns no more than that.
-const ARRIVAL_GRACE: Duration = Duration::from_secs(1);
 
 /// How often a reader that waits for its client must ask [`RequestCharge::is_overdue`].
 pub const OVERDUE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -40,10 +39,14 @@ pub struct RequestPool(Arc<Shared>);
 
 struct Shared {
     main: FairSemaphore,
-    /// Every waiter waits for this one too.
+    /// Every waiter for `main` waits for this one too.
     reserve: FairSemaphore,
+    /// Slow requests wait only for this one.
+    slow_reserve: FairSemaphore,
     /// The part of `main` that is held by requests which have not arrived yet.
     partial_kib: AtomicUsize,
+    /// The part of that which slow requests hold.
+    slow_kib: AtomicUsize,
 }
 
 struct FairSemaphore {
@@ -58,10 +61,13 @@ impl FairSemaphore {
     }
 
     async fn acquire(&self, connection: Option<u64>, kib: usize) {
-        let take = || {
-            self.free_kib.try_update(Ordering::SeqCst, Ordering::SeqCst, |free| free.checked_sub(kib)).ok()
-        };
-        self.waiting.wait(connection, kib * 1024, take).await;
+        self.waiting.wait(connection, kib * 1024, || self.take(kib, 0).then_some(())).await;
+    }
+
+    /// Takes `kib` ahead of all waiters, if that leaves `spare_kib`.
+    fn take(&self, kib: usize, spare_kib: usize) -> bool {
+        let rest = |free: usize| free.checked_sub(kib).filter(|rest| *rest >= spare_kib);
+        self.free_kib.try_update(Ordering::SeqCst, Ordering::SeqCst, rest).is_ok()
     }
 
     fn release(&self, kib: usize) {
@@ -81,9 +87,11 @@ impl RequestPool {
         let all_kib = RESERVE_DIVISOR.max(bytes / 1024);
         let reserve_kib = all_kib / RESERVE_DIVISOR;
         Self(Arc::new(Shared {
-            main: FairSemaphore::new(all_kib - reserve_kib),
+            main: FairSemaphore::new(all_kib - 2 * reserve_kib),
             reserve: FairSemaphore::new(reserve_kib),
+            slow_reserve: FairSemaphore::new(reserve_kib),
             partial_kib: AtomicUsize::new(0),
+            slow_kib: AtomicUsize::new(0),
         }))
     }
 
@@ -98,7 +106,8 @@ impl RequestPool {
             main_kib: 0,
             reserved_kib: 0,
             is_partial: true,
-            arrival: None,
+            is_slow: false,
+            arrival: Arrival::default(),
         }
     }
 
@@ -110,25 +119,29 @@ impl RequestPool {
         charge
     }
 
+    fn parts(&self) -> impl Iterator<Item = &FairSemaphore> {
+        [&self.0.main, &self.0.reserve, &self.0.slow_reserve].into_iter()
+    }
+
     pub fn max_bytes(&self) -> usize {
-        (self.0.main.max_kib + self.0.reserve.max_kib) * 1024
+        self.parts().map(|part| part.max_kib * 1024).sum()
     }
 
     pub fn used_bytes(&self) -> usize {
-        self.max_bytes() - (self.0.main.free_kib() + self.0.reserve.free_kib()) * 1024
+        self.parts().map(|part| (part.max_kib - part.free_kib()) * 1024).sum()
     }
 
-    /// Whether only the reserve is left.
+    /// Whether only the reserves are left.
     pub fn is_short(&self) -> bool {
-        self.max_bytes() - self.used_bytes() <= self.0.reserve.max_kib * 1024
+        self.0.main.free_kib() + self.0.reserve.free_kib() <= self.0.reserve.max_kib
     }
 
     pub fn waiters(&self) -> usize {
-        self.0.reserve.waiting.waiters()
+        self.0.reserve.waiting.waiters() + self.0.slow_reserve.waiting.waiters()
     }
 
     pub fn longest_wait(&self) -> Duration {
-        self.0.reserve.waiting.longest_wait()
+        self.0.reserve.waiting.longest_wait().max(self.0.slow_reserve.waiting.longest_wait())
     }
 }
 
@@ -142,14 +155,15 @@ pub struct RequestCharge {
     main_kib: usize,
     reserved_kib: usize,
     is_partial: bool,
-    /// `None` until the first check after it has got memory, so that its own waits do not count.
-    arrival: Option<Arrival>,
+    /// Whether its memory counts for the share of the slow requests.
+    is_slow: bool,
+    arrival: Arrival,
 }
 
-struct Arrival {
-    received: usize,
-    /// When the connection has stalled unless more arrives.
-    deadline: Instant,
+/// Where a request has got memory.
+enum Source {
+    Main,
+    Reserve,
 }
 
 impl RequestCharge {
@@ -164,32 +178,65 @@ impl RequestCharge {
 
     /// Waits until the capacity is above the `received` bytes, or covers the request.
     pub async fn grow(&mut self, received: usize) {
+        let now = Instant::now();
+        self.set_aside_if_slow(now);
+        self.arrival.pause(now);
         let is_roomy = self.pool.main.free_kib()
             >= self.pool.main.max_kib / 2 + kib(self.length.min(GENEROUS_BYTES) * self.factor);
-        let smallest = if is_roomy { GENEROUS_BYTES } else { FIRST_BYTES };
+        let smallest = if is_roomy || self.is_slow { GENEROUS_BYTES } else { FIRST_BYTES };
         self.extend(smallest.max(2 * received).min(self.length)).await;
+        self.arrival.resume(Instant::now());
     }
 
     async fn extend(&mut self, capacity: usize) {
-        self.arrival = None;
-        let Shared { main, reserve, partial_kib } = &*self.pool;
+        let Shared { main, reserve, slow_reserve, partial_kib, slow_kib } = &*self.pool;
         let held = self.main_kib;
         let more = kib(capacity.saturating_mul(self.factor)).saturating_sub(held);
-        // A request that exceeds the reserve takes all of it, so only one at a time exceeds the pool.
+        // A request that exceeds its reserve takes all of it, so for each reserve only one at a time exceeds the pool.
         let rest = (kib(self.length.saturating_mul(self.factor)) - held).min(reserve.max_kib);
-        tokio::select! {
-            biased;
-            () = main.acquire(self.connection, more), if held + more <= main.max_kib => {
+        let source = if self.is_slow {
+            let take = || {
+                let of_main = main.take(more, main.max_kib / 2).then_some(Source::Main);
+                of_main.or_else(|| slow_reserve.take(rest, 0).then_some(Source::Reserve))
+            };
+            slow_reserve.waiting.wait(self.connection, rest * 1024, take).await
+        } else {
+            tokio::select! {
+                biased;
+                () = main.acquire(self.connection, more), if held + more <= main.max_kib => Source::Main,
+                () = reserve.acquire(self.connection, rest) => Source::Reserve,
+            }
+        };
+        match source {
+            Source::Main => {
                 if self.is_partial {
                     partial_kib.fetch_add(more, Ordering::Relaxed);
+                }
+                if self.is_slow {
+                    slow_kib.fetch_add(more, Ordering::Relaxed);
                 }
                 self.main_kib += more;
                 self.capacity = capacity;
             }
-            () = reserve.acquire(self.connection, rest) => {
+            Source::Reserve => {
                 self.reserved_kib += rest;
                 self.capacity = self.length;
             }
+        }
+    }
+
+    /// Moves what a slow request holds into the share of the slow ones, if it fits: three quarters of `main`, and their reserve.
+    fn set_aside_if_slow(&mut self, now: Instant) {
+        if self.is_slow || !self.arrival.is_slow(self.capacity, self.length, now) {
+            return;
+        }
+        let Shared { main, reserve, slow_reserve, slow_kib, .. } = &*self.pool;
+        let share = slow_kib.fetch_add(self.main_kib, Ordering::Relaxed) + self.main_kib;
+        self.is_slow = share <= main.max_kib - main.max_kib / 4 && slow_reserve.take(self.reserved_kib, 0);
+        if self.is_slow {
+            reserve.release(self.reserved_kib);
+        } else {
+            slow_kib.fetch_sub(self.main_kib, Ordering::Relaxed);
         }
     }
 
@@ -197,25 +244,31 @@ impl RequestCharge {
         self.main_kib + self.reserved_kib
     }
 
-    /// Whether the request must be given up: its connection has stalled, while partial requests keep others waiting. `received`
-    /// counts the connection's bytes from any origin.
+    /// Whether the request must be given up, because it keeps requests of its own kind waiting: a slow one once it has stalled,
+    /// and any other once it is late. `received` counts the connection's bytes from any origin.
     pub fn is_overdue(&mut self, received: usize) -> bool {
+        if !self.is_partial {
+            return false;
+        }
         let now = Instant::now();
-        let arrival = self.arrival.get_or_insert(Arrival { received, deadline: now + ARRIVAL_GRACE });
-        let arrived = received.saturating_sub(std::mem::replace(&mut arrival.received, received));
-        let earned = Duration::from_secs(arrived as u64) / ARRIVAL_BYTES_PER_SECOND_MIN;
-        // An old debt is forgiven, so that a client that has resumed soon counts as fast.
-        let debt = now.saturating_duration_since(arrival.deadline).saturating_sub(ARRIVAL_GRACE);
-        arrival.deadline = (arrival.deadline + debt + earned).min(now + ARRIVAL_GRACE);
-        self.is_partial
-            && arrival.deadline < now
-            && self.pool.partial_kib.load(Ordering::Relaxed) >= self.pool.main.max_kib / 2
-            && self.pool.reserve.waiting.waiters() > 0
+        self.set_aside_if_slow(now);
+        let has_stalled = self.arrival.has_stalled(received, self.length, now);
+        let Shared { main, reserve, slow_reserve, partial_kib, .. } = &*self.pool;
+        if self.is_slow {
+            return has_stalled && slow_reserve.waiting.waiters() > 0;
+        }
+        // If complete requests fill the pool instead, its memory would hardly help.
+        self.arrival.is_late(now)
+            && partial_kib.load(Ordering::Relaxed) >= main.max_kib / 2
+            && reserve.waiting.waiters() > 0
     }
 
     pub fn mark_arrived(&mut self) {
         if std::mem::take(&mut self.is_partial) {
             self.pool.partial_kib.fetch_sub(self.main_kib, Ordering::Relaxed);
+            if self.is_slow {
+                self.pool.slow_kib.fetch_sub(self.main_kib, Ordering::Relaxed);
+            }
         }
     }
 }
@@ -223,14 +276,16 @@ impl RequestCharge {
 impl Drop for RequestCharge {
     fn drop(&mut self) {
         self.mark_arrived();
-        self.pool.main.release(self.main_kib);
-        self.pool.reserve.release(self.reserved_kib);
+        let Shared { main, reserve, slow_reserve, .. } = &*self.pool;
+        main.release(self.main_kib);
+        if self.is_slow { slow_reserve } else { reserve }.release(self.reserved_kib);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
+    use tokio::task::JoinSet;
 
     use super::*;
 
@@ -252,39 +307,114 @@ mod tests {
         assert!(pool.used_bytes() < 128 * MIB, "{}", pool.used_bytes());
         assert!(partial(&pool, 50 * MIB, 50 * MIB).is_some_and(|it| it.is_whole() && it.reserved_kib == 0));
         drop(truncated);
-        assert_eq!((pool.used_bytes(), pool.0.partial_kib.load(Ordering::Relaxed)), (0, 0));
+        assert_unused(&pool);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn the_reserve_lets_a_request_finish_and_is_taken_from_one_that_does_not() {
-        let pool = RequestPool::new(16 * MIB);
-        let mut stalled = Vec::from_iter(std::iter::from_fn(|| partial(&pool, 8 * MIB, MIB)));
-        let mut holder = stalled.pop().unwrap();
-        assert!(holder.is_whole() && stalled.iter().all(|it| !it.is_whole()));
-        assert!(!holder.is_overdue(0) && !holder.is_overdue(4 * MIB) && !stalled[0].is_overdue(MIB));
-        tokio::time::advance(2 * ARRIVAL_GRACE).await;
-        assert!(!holder.is_overdue(4 * MIB), "nobody is waiting");
-        let mut waiting = Box::pin(pool.acquire(None, 3 * MIB));
-        assert!((&mut waiting).now_or_never().is_none());
-        assert!(holder.is_overdue(4 * MIB), "its burst has earned no silence");
-        assert!(stalled[0].is_overdue(MIB) && !holder.is_overdue(5 * MIB));
-        tokio::time::advance(ARRIVAL_GRACE).await;
-        assert_eq!(pool.longest_wait(), ARRIVAL_GRACE);
-        drop(holder);
-        assert!(waiting.now_or_never().is_some());
-        assert_eq!(pool.longest_wait(), Duration::ZERO);
+    /// A client that sends the first `burst` bytes at once, and then keeps to its rate.
+    #[derive(Clone, Copy)]
+    struct Sender {
+        length: usize,
+        burst: usize,
+        bytes_per_second: usize,
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_link_of_256_kbit_per_second_has_not_stalled() {
-        let pool = RequestPool::new(16 * MIB);
-        let mut requests = Vec::from_iter(std::iter::from_fn(|| partial(&pool, 8 * MIB, MIB)));
-        let mut waiting = Box::pin(pool.acquire(None, 3 * MIB));
-        assert!((&mut waiting).now_or_never().is_none());
-        for half_seconds in 0..100 {
-            tokio::time::advance(Duration::from_millis(500)).await;
-            assert!(!requests[0].is_overdue(half_seconds * 16_000));
+    impl Sender {
+        fn prompt(length: usize) -> Self {
+            Self { length, burst: length, bytes_per_second: 0 }
         }
+
+        /// Reads its request as the listeners do. Returns how long that took, unless it was given up.
+        async fn send(self, pool: RequestPool, connection: u64) -> Option<Duration> {
+            const STEPS_PER_SECOND: u32 = 20;
+            let began = Instant::now();
+            let mut charge = pool.begin(Some(connection), self.length, 1);
+            let mut sent = self.burst;
+            while sent < self.length || !charge.is_whole() {
+                if sent >= charge.capacity() {
+                    charge.grow(charge.capacity()).await;
+                } else if charge.is_overdue(sent) {
+                    return None;
+                } else {
+                    tokio::time::sleep(Duration::from_secs(1) / STEPS_PER_SECOND).await;
+                    sent += self.bytes_per_second / STEPS_PER_SECOND as usize;
+                }
+            }
+            Some(began.elapsed())
+        }
+
+        fn send_all(self, pool: &RequestPool, count: u64) -> JoinSet<Option<Duration>> {
+            (1..=count).map(|connection| self.send(pool.clone(), connection)).collect()
+        }
+    }
+
+    const ANY_LENGTH: [usize; 4] = [100, MIB, 20 * MIB, 100 * MIB];
+
+    /// The longest time that complete requests take, of which one is sent each second.
+    async fn longest_delay(pool: &RequestPool, lengths: &[usize]) -> Duration {
+        let mut longest = Duration::ZERO;
+        for length in lengths.repeat(8) {
+            longest = longest.max(Sender::prompt(length).send(pool.clone(), 0).await.unwrap());
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+        longest
+    }
+
+    fn assert_unused(pool: &RequestPool) {
+        let counters = [&pool.0.partial_kib, &pool.0.slow_kib].map(|it| it.load(Ordering::Relaxed));
+        assert_eq!((pool.used_bytes(), counters, pool.waiters()), (0, [0, 0], 0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_links_delay_no_complete_request_and_all_finish() {
+        for bytes_per_second in [32_000, 100_000, 500_000] {
+            let pool = RequestPool::new(256 * MIB);
+            let links = Sender { length: MIB, burst: 0, bytes_per_second }.send_all(&pool, 1_000);
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            assert!(pool.waiters() > 500, "they exceed the pool");
+            assert_eq!(
+                longest_delay(&pool, &ANY_LENGTH).await,
+                Duration::ZERO,
+                "at {bytes_per_second} bytes per second"
+            );
+            assert!(links.join_all().await.iter().all(Option::is_some));
+            assert_unused(&pool);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_that_fill_the_pool_and_then_trickle_delay_complete_ones_briefly() {
+        for (length, burst, count) in [(90 * MIB, 50 * MIB, 6), (90 * MIB, MIB, 150), (8 * MIB, 3 * MIB, 200)]
+        {
+            let pool = RequestPool::new(256 * MIB);
+            let mut trickling = Sender { length, burst, bytes_per_second: 20_000 }.send_all(&pool, count);
+            tokio::time::sleep(Duration::from_millis(1)).await;
+            let assert_brief = async |lengths| {
+                let delay = longest_delay(&pool, lengths).await;
+                assert!(delay < Duration::from_millis(1_200), "{delay:?} for {lengths:?} beside {count}");
+            };
+            // Until the last of them has been read, they look like a flood, and only smaller requests overtake them.
+            for _ in 0..3 {
+                assert_brief(&ANY_LENGTH[..2]).await;
+            }
+            assert!(pool.used_bytes() > pool.max_bytes() / 2);
+            assert_brief(&ANY_LENGTH).await;
+            trickling.shutdown().await;
+            assert_unused(&pool);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn stalled_requests_are_given_up_only_when_a_slow_one_waits() {
+        let pool = RequestPool::new(16 * MIB);
+        let mut stalled = Sender { length: 8 * MIB, burst: 3 * MIB, bytes_per_second: 0 }.send_all(&pool, 1);
+        stalled.spawn(Sender { length: 8 * MIB, burst: 5 * MIB, bytes_per_second: 0 }.send(pool.clone(), 2));
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        assert!(stalled.try_join_next().is_none());
+        let mut links = Sender { length: MIB, burst: 0, bytes_per_second: 100_000 }.send_all(&pool, 3);
+        while let Some(took) = links.join_next().await {
+            assert!(took.unwrap().unwrap() < Duration::from_secs(13));
+        }
+        assert_eq!(stalled.try_join_next().unwrap().unwrap(), None);
     }
 
     #[tokio::test(start_paused = true)]
@@ -295,8 +425,10 @@ mod tests {
         assert!(!slow.is_overdue(1));
         let mut waiting = Box::pin(pool.acquire(None, MIB));
         assert!((&mut waiting).now_or_never().is_none());
-        tokio::time::advance(60 * ARRIVAL_GRACE).await;
+        tokio::time::advance(Duration::from_secs(60)).await;
+        assert_eq!(pool.longest_wait(), Duration::from_secs(60));
         assert!(!slow.is_overdue(1));
+        assert!(waiting.now_or_never().is_some(), "the slow one has moved to its own reserve");
     }
 
     #[tokio::test(start_paused = true)]
@@ -304,7 +436,7 @@ mod tests {
         const HOLD: Duration = Duration::from_millis(100);
         for connections in [1, 1_000] {
             let pool = RequestPool::new(16 * MIB);
-            let mut flood = tokio::task::JoinSet::new();
+            let mut flood = JoinSet::new();
             for call in 0..1_000 {
                 let pool = pool.clone();
                 flood.spawn(async move {
