@@ -241,8 +241,8 @@ fn check_alive(view: &View, node: NodeId) -> Result<(), Refusal> {
     }
 }
 
-/// Checks that a leader may step down for this ISR: each member has all committed records, they are enough to
-/// commit more, and they seem alive.
+/// Checks that a leader may step down for this ISR: its members are enough to commit more, and they seem alive.
+/// As in any other change, those that join have all committed records.
 fn check_step_down(
     view: &View,
     image: &PartitionImage,
@@ -263,13 +263,10 @@ fn check_step_down(
             isr.len()
         )));
     }
-    for member in isr {
-        if !image.isr.contains(member) {
-            return Err(ineligible_replica(format!("broker {member} is not in sync")));
-        }
-        check_alive(view, *member)?;
+    if !isr.iter().any(|member| image.isr.contains(member)) {
+        return Err(ineligible_replica("none of the leader's successors is in sync".to_owned()));
     }
-    Ok(())
+    isr.iter().try_for_each(|member| check_alive(view, *member))
 }
 
 /// Checks that every member may be in an ISR: not fenced or shutting down, and still under the registration

@@ -134,8 +134,22 @@ fn a_leader_steps_down_only_for_live_members() {
     let response = cluster.commit(decision);
     assert_eq!(error_of(&response.partitions[0].error), "NEW_LEADER_ELECTED");
     assert_eq!(cluster.summary(topic), (Some(2), vec![2, 3], vec![], 1));
-    // The former leader is not in the ISR, so it can't be a successor.
-    assert_eq!(error(&cluster, &cluster.alter(2, topic, &[1, 3]), |_| {}), "INELIGIBLE_REPLICA");
+}
+
+#[test]
+fn followers_join_in_the_change_with_which_their_leader_steps_down_if_a_member_remains() {
+    let mut cluster = Cluster::of(&[1, 2, 3, 4]);
+    let topic = cluster.topic("t", &[&[1, 2, 3, 4]], &[("min.insync.replicas", "2")]);
+    cluster.set_isr(1, topic, &[1, 2]);
+    for node in 2..=4 {
+        cluster.liveness.connected(NodeId::new(node), incarnation_of(node, 1), cluster.now);
+    }
+    assert_eq!(error(&cluster, &cluster.alter(1, topic, &[3, 4]), |_| {}), "INELIGIBLE_REPLICA");
+    let request = cluster.alter(1, topic, &[2, 3]);
+    assert_eq!(error(&cluster, &request, |it| it.new_isr[1].broker_epoch += 1), "INELIGIBLE_REPLICA");
+    let decision = alter_partitions::decide(&cluster.view(), &request).unwrap();
+    cluster.commit(decision);
+    assert_eq!(cluster.summary(topic), (Some(2), vec![2, 3], vec![], 1));
 }
 
 #[test]

@@ -23,9 +23,9 @@ pub(crate) type Members = Vec<(NodeId, BrokerEpoch)>;
 pub(crate) enum IsrState {
     /// No change is pending.
     Stable,
-    /// The change would add members. They count already.
+    /// The change would add members, which count already. It may also remove some.
     Expanding(PendingChange),
-    /// The change would remove members. They still count.
+    /// The change would only remove members. They still count.
     Shrinking(PendingChange),
 }
 
@@ -134,6 +134,11 @@ impl Isr {
         if state.partition_epoch > self.epoch {
             *self = Self::new(state, now);
         }
+    }
+
+    /// Whether an attempt to change this partition epoch's ISR has failed.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failures > 0
     }
 
     /// Whether a new change may be proposed.

@@ -117,9 +117,9 @@ impl Leader {
         });
     }
 
-    /// The ISR to propose, if it differs from the committed one. In order of priority: remove ineligible
-    /// members and unneeded leaving or slow replicas, add all that can join, remove those that don't keep up. Adding comes
-    /// first so that the ISR is never smaller than necessary.
+    /// The ISR to propose, if it differs from the committed one. First it removes ineligible members and unneeded leaving or
+    /// slow replicas. Otherwise one change adds all that can join and removes those that don't keep up, because each change
+    /// waits for the controllers' disks, which may be slow too.
     fn target_isr(&self, ctx: &Context) -> Option<Members> {
         let local = ctx.local.node;
         let committed = self.isr.committed();
@@ -137,23 +137,31 @@ impl Leader {
                 && self.has_all_committed(ctx, remote)
                 && !remote.stall.has_stalled(ctx.now)
         };
-        if self.remotes.iter().any(|(node, remote)| !committed.contains(node) && joins(*node, remote)) {
+        let has_joiner =
+            self.remotes.iter().any(|(node, remote)| !committed.contains(node) && joins(*node, remote));
+        // A refusal to step down must not keep a follower out.
+        if has_joiner && self.isr.has_failed() {
             return Some(self.members(ctx, |node, remote| committed.contains(&node) || joins(node, remote)));
         }
-        let keeps_up = |node: NodeId, remote: &RemoteReplica| self.is_keeping_up(ctx, node, remote);
+        let keeps_up = |node: NodeId, remote: &RemoteReplica| match committed.contains(&node) {
+            true => self.is_keeping_up(ctx, node, remote),
+            false => joins(node, remote),
+        };
         let should_step_down = ctx.append_status == AppendStatus::Blocked
             || self.is_outrun(ctx)
             || self.is_far_slower(ctx, local);
         let all_keep_up = committed
             .iter()
             .all(|node| *node == local || self.remotes.get(node).is_some_and(|it| keeps_up(*node, it)));
-        if all_keep_up && !should_step_down {
+        if all_keep_up && !should_step_down && !has_joiner {
             // The common case, which must not allocate.
             return None;
         }
-        let remaining = self.members(ctx, |node, remote| committed.contains(&node) && keeps_up(node, remote));
-        let is_available =
-            |node: NodeId, remote: &RemoteReplica| committed.contains(&node) && !remote.is_suspended();
+        let remaining = self.members(ctx, keeps_up);
+        let is_available = |node: NodeId, remote: &RemoteReplica| match committed.contains(&node) {
+            true => !remote.is_suspended(),
+            false => joins(node, remote),
+        };
         let successors = match should_step_down {
             true => Some(remaining.clone()),
             // Too few keep up, but this broker may be the one that is cut off: let one of the others lead.
@@ -167,10 +175,11 @@ impl Leader {
         };
         let successors: Members =
             successors.into_iter().flatten().filter(|(node, _)| *node != local).collect();
-        if ctx.is_enough(successors.iter().map(|(node, _)| *node)) {
+        let nodes = || successors.iter().map(|(node, _)| *node);
+        if ctx.is_enough(nodes()) && nodes().any(|node| committed.contains(&node)) {
             return Some(successors);
         }
-        (remaining.len() < committed.len()).then_some(remaining)
+        (has_joiner || remaining.len() < committed.len()).then_some(remaining)
     }
 
     /// Whether a follower has all records that may be committed. While the high watermark is below the start

@@ -574,7 +574,7 @@ impl Simulation {
             assert!(!is_old, "a request with an old epoch changed {of}: {request:?}");
             assert!(!registered_since, "a request from before a registration changed {of}: {request:?}");
             let steps_down = !isr.contains(&leader);
-            let is_legal = isr.iter().all(|node| image.isr.contains(node)) && !isr.is_empty();
+            let is_legal = isr.iter().any(|node| image.isr.contains(node));
             let is_handover = isr.len() == 1 && image.leader_recovery == LeaderRecovery::Recovered;
             assert!(!steps_down || is_legal || is_handover, "{of}: stepped down by {request:?}");
         }

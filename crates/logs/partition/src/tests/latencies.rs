@@ -1,6 +1,6 @@
 //! Replicas that are slow, but have not failed.
 
-use vltava_model::DiskLatency;
+use vltava_model::{DiskLatency, ErrorCode};
 
 use super::*;
 
@@ -188,7 +188,23 @@ fn a_slow_follower_that_joins_in_place_of_a_hung_one_does_not_excuse_it() {
     harness.step(assigned(state(Some(1), 5, 2, &[1, 3])));
     harness.sync();
     assert_eq!(proposed(&harness.progress(2, 5, 11)), None);
-    assert_eq!(proposed_within(&mut harness, 3 * SECOND), Some(vec![1, 2, 3]));
-    let effects = harness.step(assigned(state(Some(1), 5, 3, &[1, 2, 3])));
-    assert_eq!(proposed(&effects).map(|(_, isr)| isr), Some(vec![1, 2]));
+    assert_eq!(proposed_within(&mut harness, 3 * SECOND), Some(vec![1, 2]));
+    assert_eq!(proposed(&harness.step(assigned(state(Some(1), 5, 3, &[1, 2])))), None);
+    assert_eq!(proposed_within(&mut harness, 20 * SECOND), None, "the hung one stays out");
+}
+
+#[test]
+fn a_hung_leader_steps_down_in_the_change_that_admits_a_slow_follower_unless_that_is_refused() {
+    let mut harness = leader(|_| ());
+    set_latencies(&mut harness, [(1, 2_000), (600, 1_200), (1, 2)]);
+    harness.step(assigned(state(Some(1), 5, 2, &[1, 3])));
+    for id in [2, 3] {
+        assert_eq!(proposed(&harness.progress(id, 5, 11)), None);
+    }
+    assert_eq!(proposed_within(&mut harness, 2 * SECOND), None);
+    harness.wait(SECOND / 100);
+    let (proposal, isr) = proposed(&harness.wait(SECOND / 4)).unwrap();
+    assert_eq!(isr, [2, 3]);
+    harness.step(Event::IsrResponse { proposal, outcome: IsrOutcome::Failed(ErrorCode::IneligibleReplica) });
+    assert_eq!(proposed_within(&mut harness, SECOND), Some(vec![1, 2, 3]));
 }

@@ -53,7 +53,7 @@ fn acknowledgements_do_not_wait_for_a_leaving_replica() {
 fn a_leaving_replica_rejoins_when_a_member_fails_or_the_drain_ends() {
     let after = |event| members(&leader_without_leaving_replica().step(event));
     assert_eq!(after(assigned(state(Some(1), 5, 2, &[1]))), Some(vec![1, 2, 3]));
-    assert_eq!(after(Event::AppendStatusChanged(AppendStatus::Blocked)), Some(vec![1, 2, 3]));
+    assert_eq!(after(Event::AppendStatusChanged(AppendStatus::Blocked)), Some(vec![2, 3]));
     assert_eq!(
         after(Event::Configured(PartitionSettings::new(2, LAG, Durability::Synced))),
         Some(vec![1, 2, 3])

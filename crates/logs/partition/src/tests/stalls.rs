@@ -182,7 +182,7 @@ fn a_leader_that_cannot_append_steps_down_if_others_can() {
         "one alone can't commit"
     );
     let (_, effects) = harness.subscribe(replica(3), 5, 10, Some(3));
-    assert_eq!(proposed(&effects).map(|(_, isr)| isr), Some(vec![1, 2, 3]), "until there are two");
+    assert_eq!(proposed(&effects).map(|(_, isr)| isr), Some(vec![2, 3]), "until there are two");
 }
 
 #[test]

@@ -219,12 +219,12 @@ fn validate(metadata: &Metadata, request: &AlterIsr, min_insync: usize) -> Resul
     if state.leader != Some(request.node) {
         return Err(ErrorCode::InvalidRequest);
     }
-    // A leader may step down only if enough in-sync replicas remain, or for one replica with a longer log.
+    // A leader may step down only for enough replicas, of which one is in sync already, or for one replica with a longer log.
     let is_handover = matches!(members[..], [successor] if !state.isr.contains(&successor));
     let steps_down = !members.contains(&request.node) && !is_handover;
     if steps_down && request.partition_epoch == state.partition_epoch {
         let required = min_insync.min(state.replicas.len());
-        if members.len() < required || !members.iter().all(|node| state.isr.contains(node)) {
+        if members.len() < required || !members.iter().any(|node| state.isr.contains(node)) {
             return Err(ErrorCode::IneligibleReplica);
         }
     }
