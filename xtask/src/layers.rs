@@ -261,6 +261,10 @@ const BELOW_BROKER: &[&str] = &[
     "model",
 ];
 
+/// These need no `vltava-features`: itself, and the crates whose tests enable other features of the common dependencies. Their
+/// builds would compile all of those again.
+const WITHOUT_SHARED_BUILD: [&str; 3] = ["features", "chaos", "interleavings"];
+
 /// Compares every manifest with the graph.
 pub fn check(root: &Path) -> Vec<String> {
     GRAPH.iter().flat_map(|(folder, allowed)| check_crate(root, folder, allowed)).collect()
@@ -270,7 +274,9 @@ fn check_crate(root: &Path, folder: &str, allowed: &[&str]) -> Vec<String> {
     let path = root.join(folder).join("Cargo.toml");
     let name = folder.rsplit('/').next().unwrap_or(folder);
     match fs::read_to_string(&path) {
-        Ok(manifest) if name != "features" && !edges(&manifest).any(|edge| edge == "features") => {
+        Ok(manifest)
+            if !WITHOUT_SHARED_BUILD.contains(&name) && !edges(&manifest).any(|edge| edge == "features") =>
+        {
             vec![format!(
                 "{}: add the dev-dependency vltava-features, so that its tests share the workspace's build",
                 path.display()

@@ -36,6 +36,7 @@ cargo xtask <chore>
   deps     check the lock file's dependencies against the list of licences and sources
   check    all four, and that Cargo features are unified
   test     run the tests that `cargo test` omits: `ci`, `extended` or both; `--check` only checks that every test has a tier
+           `--with-nodes` selects only those that run nodes in real time, and `--without-nodes` the others
   affected read changed paths from standard input, and print the crates and scenarios that they can affect
   crash    crash and damage logs, and count what is lost; `cargo xtask crash --help`
   chaos    break a cluster of real processes and check what it promised; `cargo xtask chaos --help`

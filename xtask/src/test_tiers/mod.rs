@@ -13,7 +13,8 @@ use table::{RUNNABLE_TIERS, TABLE, Table, Test};
 use crate::test_program::TestProgram;
 use crate::tools;
 
-const USAGE: &str = "usage: cargo xtask test [ci] [extended] [-- --RUNNER-OPTION=VALUE...]
+const USAGE: &str =
+    "usage: cargo xtask test [ci] [extended] [--with-nodes | --without-nodes] [-- --RUNNER-OPTION=VALUE...]
        cargo xtask test --check
 To run one scenario: cargo test --workspace --test smoke --test scenarios NAME";
 
@@ -49,6 +50,11 @@ pub fn run(root: &Path, args: &[String]) -> Vec<String> {
     let mut parts = args.splitn(2, |arg| arg == "--");
     let tiers = parts.next().unwrap_or_default();
     let runner_options = parts.next().unwrap_or_default();
+    let (tiers, runs_nodes) = match tiers {
+        [tiers @ .., last] if last == "--with-nodes" => (tiers, Some(true)),
+        [tiers @ .., last] if last == "--without-nodes" => (tiers, Some(false)),
+        _ => (tiers, None),
+    };
     let tiers = match tiers {
         // The runner would add a name to the tier's tests, instead of selecting among them.
         _ if runner_options.iter().any(|option| !option.starts_with('-')) => return vec![USAGE.to_owned()],
@@ -56,10 +62,16 @@ pub fn run(root: &Path, args: &[String]) -> Vec<String> {
         [_, ..] if tiers.iter().all(|tier| RUNNABLE_TIERS.contains(&tier.as_str())) => tiers,
         _ => return vec![USAGE.to_owned()],
     };
-    check_and_run(root, tiers, runner_options).unwrap_or_else(|problem| vec![problem])
+    check_and_run(root, tiers, runs_nodes, runner_options).unwrap_or_else(|problem| vec![problem])
 }
 
-fn check_and_run(root: &Path, tiers: &[String], runner_options: &[String]) -> Result<Vec<String>, String> {
+/// `runs_nodes` selects only the suites that do, or only the others.
+fn check_and_run(
+    root: &Path,
+    tiers: &[String],
+    runs_nodes: Option<bool>,
+    runner_options: &[String],
+) -> Result<Vec<String>, String> {
     let text = read(&root.join(TABLE))?;
     let table = Table::parse(&text)?;
     let mut suites = build_suites(root)?;
@@ -71,7 +83,7 @@ fn check_and_run(root: &Path, tiers: &[String], runner_options: &[String]) -> Re
     let is_selected = |test: &Test| tiers.iter().any(|tier| table.tier_of(test) == Some(tier));
     suites.retain_mut(|suite| {
         suite.tests.retain(is_selected);
-        !suite.tests.is_empty()
+        !suite.tests.is_empty() && runs_nodes.is_none_or(|wanted| wanted == suite.runs_nodes())
     });
     let (scenarios, others): (Vec<_>, Vec<_>) = suites.into_iter().partition(Suite::runs_nodes);
     let run_all = |suites: Vec<Suite>| -> Vec<String> {
