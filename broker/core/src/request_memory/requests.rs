@@ -330,6 +330,7 @@ mod tests {
             let mut charge = pool.begin(Some(connection), self.length, 1);
             let mut sent = self.burst;
             while sent < self.length || !charge.is_whole() {
+                assert!(began.elapsed() < Duration::from_secs(3_600), "it neither arrives nor is given up");
                 if sent >= charge.capacity() {
                     charge.grow(charge.capacity()).await;
                 } else if charge.is_overdue(sent) {
