@@ -13,7 +13,7 @@ use tonic::codegen::http;
 use tonic::server::NamedService;
 use tonic::{Request, Status, Streaming};
 use tower_service::Service;
-use vltava_broker_core::request_memory::{OVERDUE_CHECK_INTERVAL, RequestCharge, RequestPool};
+use vltava_broker_core::request_memory::{OVERDUE_CHECK_INTERVAL, Received, RequestCharge, RequestPool};
 use vltava_broker_core::requests::Caller;
 use vltava_broker_core::state::BrokerState;
 use vltava_model::access::QuotaKey;
@@ -113,11 +113,11 @@ impl MessageMemory {
         lock(&self.0).permit.take()
     }
 
-    /// `None` if the handler has the charge. The calls of a connection take turns on its link, so the bytes of all count.
+    /// `None` if the handler has the charge.
     fn is_overdue(&self, own_bytes: usize) -> Option<bool> {
         let Reservation { permit, connection, .. } = &mut *lock(&self.0);
-        let received = connection.as_ref().map_or(own_bytes, |it| it.received_bytes() as usize);
-        permit.as_mut().map(|charge| charge.is_overdue(received))
+        let connection = connection.as_ref().map_or(own_bytes, |it| it.received_bytes() as usize);
+        permit.as_mut().map(|charge| charge.is_overdue(Received { request: own_bytes, connection }))
     }
 }
 

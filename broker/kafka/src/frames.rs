@@ -8,7 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::Instant;
 use vltava_broker_core::request_memory::{
-    ARRIVAL_PAUSE_MAX, OVERDUE_CHECK_INTERVAL, RequestCharge, arrival_time_max,
+    ARRIVAL_PAUSE_MAX, OVERDUE_CHECK_INTERVAL, Received, RequestCharge, arrival_time_max,
 };
 
 use super::lazy_timeout::lazy_timeout;
@@ -144,7 +144,8 @@ async fn read_body(
         if silence >= ARRIVAL_PAUSE_MAX || time_left.is_zero() {
             return Err(FrameError::Stalled(length));
         }
-        if charge.as_mut().is_some_and(|charge| charge.is_overdue(body.len())) {
+        let received = Received { request: body.len(), connection: body.len() };
+        if charge.as_mut().is_some_and(|charge| charge.is_overdue(received)) {
             return Err(FrameError::HoldsMemory(length));
         }
     }
@@ -198,7 +199,7 @@ mod tests {
     #[tokio::test]
     async fn a_request_of_the_clients_default_size_gets_one_exact_buffer() {
         let length = (1 << 20) + 100;
-        let mut charge = RequestPool::new(64 << 20).begin(None, length, 1);
+        let mut charge = RequestPool::new(64 << 20, Default::default()).begin(None, length, 1);
         let body =
             read_body(&mut tokio::io::repeat(7), 0, length, PREFIX_BYTES, Some(&mut charge)).await.unwrap();
         assert_eq!(body.capacity(), length + PREFIX_BYTES);
@@ -207,7 +208,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn truncated_requests_that_fill_the_pool_and_its_reserve_delay_a_whole_one_briefly() {
         const LENGTH: usize = 3 << 20;
-        let pool = RequestPool::new(4 << 20);
+        let pool = RequestPool::new(4 << 20, Default::default());
         let mut truncated = tokio::task::JoinSet::new();
         while pool.longest_wait().is_zero() {
             let mut charge = pool.begin(None, LENGTH, 1);

@@ -303,10 +303,10 @@ async fn an_unfinished_call_keeps_its_memory_until_its_whole_connection_stalls()
             tokio::task::yield_now().await;
         }
         // Two slow requests find the pool short, and only the first gets their reserve.
-        let _complete = pool.acquire(None, pool.max_bytes() / 2).await;
+        let _complete = pool.acquire(None, pool.max_bytes() / 8 * 5).await;
         let [mut first, mut second] = [(); 2].map(|()| pool.begin(None, pool.max_bytes(), 1));
         tokio::join!(first.grow(0), second.grow(0));
-        tokio::time::sleep(Duration::from_millis(200)).await;
+        tokio::time::sleep(Duration::from_millis(1_100)).await;
         first.grow(first.capacity()).await;
         let observing = async {
             let mut log = log_client::LogClient::new(broker.channel.clone());

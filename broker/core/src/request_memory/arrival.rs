@@ -1,14 +1,13 @@
-//! Judges how fast a client sends a request. The time that the request waits for memory does not count.
+//! Judges how fast a client sends a request, which is read in *steps*: each fills the buffer, which then grows. The waits for
+//! memory between them do not count. Pure: `step` is how long the current one has taken so far.
 
 use std::time::Duration;
-
-use tokio::time::Instant;
 
 /// A request is slow once it falls behind the pace at which it would arrive in this time.
 const PROMPT_TIME: Duration = Duration::from_secs(1);
 
 /// A shorter wait says nothing about the pace.
-const WAIT_MIN: Duration = Duration::from_millis(100);
+const WAIT_MIN: Duration = Duration::from_millis(50);
 
 /// The lowest rate at which a connection makes progress. At it, a request of 1 MB outlasts the default timeouts of clients.
 const BYTES_PER_SECOND_MIN: u32 = 16 << 10;
@@ -28,53 +27,67 @@ fn time_at_lowest_rate(bytes: usize) -> Duration {
     Duration::from_secs(bytes as u64) / BYTES_PER_SECOND_MIN
 }
 
+/// Counters of bytes, from any origin.
+#[derive(Clone, Copy)]
+pub struct Received {
+    pub request: usize,
+    /// The calls of a gRPC connection take turns on its link, so the bytes of all show that it works.
+    pub connection: usize,
+}
+
 #[derive(Default)]
 pub(super) struct Arrival {
-    /// How long the client was waited for before `reading_since`.
-    earlier_wait: Duration,
-    /// `None` while the request waits for memory.
-    reading_since: Option<Instant>,
-    /// `None` until the first check after `reading_since`.
+    /// The sum of the finished steps.
+    finished: Duration,
+    longest_step: Duration,
+    /// `None` until the first check in a step.
     progress: Option<Progress>,
 }
 
+/// Its times count from the beginning of the step.
 struct Progress {
-    received: usize,
+    received: Received,
+    /// When the last bytes of the request arrived.
+    advanced_at: Duration,
     /// When the connection has stalled unless more arrives.
-    deadline: Instant,
+    deadline: Duration,
 }
 
 impl Arrival {
-    pub(super) fn pause(&mut self, now: Instant) {
-        *self = Self { earlier_wait: self.wait(now), ..Self::default() };
-    }
-
-    pub(super) fn resume(&mut self, now: Instant) {
-        self.reading_since = Some(now);
-    }
-
-    fn wait(&self, now: Instant) -> Duration {
-        self.earlier_wait + self.reading_since.map_or(Duration::ZERO, |since| now - since)
+    pub(super) fn finish_step(&mut self, step: Duration) {
+        *self = Self {
+            finished: self.finished + step,
+            longest_step: self.longest_step.max(step),
+            progress: None,
+        };
     }
 
     /// Whether the first `bytes` of `length` take too long. Judging early keeps the buffers of slow requests small.
-    pub(super) fn is_slow(&self, bytes: usize, length: usize, now: Instant) -> bool {
-        self.wait(now) > WAIT_MIN.max(PROMPT_TIME.mul_f64(bytes as f64 / length.max(1) as f64))
+    pub(super) fn is_slow(&self, bytes: usize, length: usize, step: Duration) -> bool {
+        // One step may be long because a packet was lost. Buffers double, so at a steady pace the others take half of the time.
+        let other_steps = self.finished + step - self.longest_step.max(step);
+        let prompt = PROMPT_TIME.mul_f64(bytes as f64 / length.max(1) as f64);
+        self.is_late(step) || other_steps > WAIT_MIN.max(prompt / 2)
     }
 
     /// Whether it can no longer arrive promptly, however fast the rest is.
-    pub(super) fn is_late(&self, now: Instant) -> bool {
-        self.wait(now) > PROMPT_TIME
+    pub(super) fn is_late(&self, step: Duration) -> bool {
+        self.finished + step > PROMPT_TIME
     }
 
-    /// Whether its connection, which has `received` bytes so far, has stalled, or carries only other requests.
-    pub(super) fn has_stalled(&mut self, received: usize, length: usize, now: Instant) -> bool {
-        let progress = self.progress.get_or_insert(Progress { received, deadline: now + STALL_GRACE });
-        let arrived = received.saturating_sub(std::mem::replace(&mut progress.received, received));
+    /// Whether its connection has stalled, or has long carried only other requests.
+    pub(super) fn has_stalled(&mut self, received: Received, step: Duration) -> bool {
+        let first = Progress { received, advanced_at: step, deadline: step + STALL_GRACE };
+        let progress = self.progress.get_or_insert(first);
+        let before = std::mem::replace(&mut progress.received, received);
+        if received.request > before.request {
+            progress.advanced_at = step;
+        }
+        let earned = time_at_lowest_rate(received.connection.saturating_sub(before.connection));
         // An old debt is forgiven, so that a client that has resumed soon counts as fast.
-        let debt = now.saturating_duration_since(progress.deadline).saturating_sub(STALL_GRACE);
-        progress.deadline = (progress.deadline + debt + time_at_lowest_rate(arrived)).min(now + STALL_GRACE);
-        progress.deadline < now || self.wait(now) > arrival_time_max(length)
+        progress.deadline =
+            (progress.deadline.max(step.saturating_sub(STALL_GRACE)) + earned).min(step + STALL_GRACE);
+        step > progress.deadline.min(progress.advanced_at + ARRIVAL_PAUSE_MAX)
     }
 }
 
@@ -88,41 +101,41 @@ mod tests {
         Duration::from_millis(count)
     }
 
-    fn begun(now: Instant) -> Arrival {
+    /// Whether a request of 1 MB is slow after these steps, the first of which fills 4 KB.
+    fn is_slow_after(steps: &[u64]) -> bool {
         let mut arrival = Arrival::default();
-        arrival.resume(now);
-        arrival
+        steps.iter().for_each(|step| arrival.finish_step(millis(*step)));
+        arrival.is_slow(2_000 << steps.len(), MB, Duration::ZERO)
     }
 
     #[test]
-    fn only_the_waits_for_the_client_make_a_request_slow() {
-        let start = Instant::now();
-        let mut arrival = begun(start);
-        assert!(!arrival.is_slow(4_000, MB, start + millis(90)));
-        assert!(arrival.is_slow(4_000, MB, start + millis(110)));
-        assert!(!arrival.is_slow(MB / 2, MB, start + millis(400)));
-        arrival.pause(start + millis(400));
-        let later = start + millis(60_000);
-        arrival.resume(later);
-        assert!(!arrival.is_slow(MB, MB, later + millis(590)) && !arrival.is_late(later + millis(590)));
-        assert!(arrival.is_slow(MB, MB, later + millis(610)) && arrival.is_late(later + millis(610)));
+    fn a_steady_pace_is_judged_early_and_one_pause_only_by_its_length() {
+        assert!(!is_slow_after(&[160]) && is_slow_after(&[160, 160]), "25 KB/s");
+        assert!(is_slow_after(&[8, 8, 16, 32, 64]), "500 KB/s");
+        assert!(!is_slow_after(&[2, 2, 4, 8, 16, 32, 64, 128]), "2 MB/s");
+        assert!(!is_slow_after(&[1, 1, 1, 900, 6, 12]) && is_slow_after(&[1, 1, 1, 1_000]));
     }
 
     #[test]
     fn a_burst_earns_no_silence() {
-        let start = Instant::now();
-        let mut arrival = begun(start);
-        assert!(!arrival.has_stalled(0, 8 * MB, start) && !arrival.has_stalled(4 * MB, 8 * MB, start));
-        assert!(arrival.has_stalled(4 * MB, 8 * MB, start + 2 * STALL_GRACE));
-        assert!(!arrival.has_stalled(5 * MB, 8 * MB, start + 2 * STALL_GRACE));
+        let mut arrival = Arrival::default();
+        let mut has_stalled =
+            |bytes, step| arrival.has_stalled(Received { request: bytes, connection: bytes }, step);
+        assert!(!has_stalled(0, Duration::ZERO) && !has_stalled(4 * MB, Duration::ZERO));
+        assert!(has_stalled(4 * MB, 2 * STALL_GRACE));
+        assert!(!has_stalled(5 * MB, 2 * STALL_GRACE));
     }
 
     #[test]
-    fn a_link_of_256_kbit_per_second_keeps_a_request_until_its_time_is_up() {
-        let start = Instant::now();
-        let mut arrival = begun(start);
-        let stalled_at = (0..1_000)
-            .find(|halves| arrival.has_stalled(*halves as usize * 16_000, MB, start + millis(halves * 500)));
-        assert_eq!(stalled_at.map(|halves| halves / 2), Some(arrival_time_max(MB).as_secs()));
+    fn a_link_of_256_kbit_per_second_keeps_a_request_while_it_gets_a_turn() {
+        let stalled_after = |request_bytes: usize| {
+            let mut arrival = Arrival::default();
+            (0..1_000).find(|halves| {
+                let received = Received { request: halves * request_bytes, connection: halves * 16_000 };
+                arrival.has_stalled(received, millis(*halves as u64 * 500))
+            })
+        };
+        assert_eq!(stalled_after(100), None);
+        assert_eq!(stalled_after(0), Some(121));
     }
 }

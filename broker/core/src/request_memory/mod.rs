@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use vltava_node::memory_pools::{self, MemoryPool};
+use vltava_threads::Pauses;
 use vltava_transport::WindowBudget;
 
-pub use self::arrival::{ARRIVAL_PAUSE_MAX, arrival_time_max};
+pub use self::arrival::{ARRIVAL_PAUSE_MAX, Received, arrival_time_max};
 pub use self::requests::{OVERDUE_CHECK_INTERVAL, RequestCharge, RequestPool};
 pub use self::responses::ResponseMemory;
 pub use self::streams::{ResponsePermit, StreamMemory};
@@ -42,15 +43,16 @@ pub struct PoolUsage {
 }
 
 impl BrokerMemory {
-    pub fn new(queued_max_bytes: usize) -> Self {
+    pub fn new(queued_max_bytes: usize, pauses: &Pauses) -> Self {
         let bytes = |pool: MemoryPool| pool.bytes(queued_max_bytes);
+        let requests = |pool| RequestPool::new(bytes(pool), pauses.clone());
         let window_bytes = bytes(memory_pools::GRPC_WINDOWS) as u64;
         Self {
-            kafka_records: RequestPool::new(bytes(memory_pools::KAFKA_RECORDS)),
-            kafka_results: RequestPool::new(bytes(memory_pools::KAFKA_RESULTS)),
-            kafka_fetches: RequestPool::new(bytes(memory_pools::KAFKA_FETCHES)),
-            kafka_requests: RequestPool::new(bytes(memory_pools::KAFKA_REQUESTS)),
-            grpc_records: RequestPool::new(bytes(memory_pools::GRPC_RECORDS)),
+            kafka_records: requests(memory_pools::KAFKA_RECORDS),
+            kafka_results: requests(memory_pools::KAFKA_RESULTS),
+            kafka_fetches: requests(memory_pools::KAFKA_FETCHES),
+            kafka_requests: requests(memory_pools::KAFKA_REQUESTS),
+            grpc_records: requests(memory_pools::GRPC_RECORDS),
             grpc_windows: Arc::new(WindowBudget::new(
                 window_bytes,
                 RequestWindows::within(queued_max_bytes).stream,
@@ -59,7 +61,7 @@ impl BrokerMemory {
                 bytes(memory_pools::RESPONSES),
                 bytes(memory_pools::UNREAD_RESPONSES),
             ),
-            relay_records: RequestPool::new(bytes(memory_pools::RELAY_RECORDS)),
+            relay_records: requests(memory_pools::RELAY_RECORDS),
             relay_prefetch: PermitPool::new(bytes(memory_pools::RELAY_PREFETCH)),
             relay_responses: ResponseMemory::new(
                 bytes(memory_pools::RELAY_RESPONSES),

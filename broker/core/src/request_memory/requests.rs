@@ -4,7 +4,7 @@
 //! could finish. So a request that finds the pool full waits for a *reserve*, from which it takes all that it still needs.
 //! It then never waits again.
 //!
-//! *Slow* requests are kept out of the way of the others: they grow only while half of the pool is free, and have a reserve
+//! *Slow* requests are kept out of the way of the others: they leave a quarter of the rest free, and have a reserve
 //! of their own. A request is known to be slow only once it holds memory. If that does not fit into the share of the slow
 //! ones, and others wait for it, the request is given up.
 //!
@@ -15,8 +15,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vltava_threads::Pauses;
 
-use super::arrival::Arrival;
+use super::arrival::{Arrival, Received};
 use super::kib;
 use crate::fair_queue::FairQueue;
 
@@ -47,6 +48,7 @@ struct Shared {
     partial_kib: AtomicUsize,
     /// The part of that which slow requests hold.
     slow_kib: AtomicUsize,
+    pauses: Pauses,
 }
 
 struct FairSemaphore {
@@ -83,7 +85,7 @@ impl FairSemaphore {
 }
 
 impl RequestPool {
-    pub fn new(bytes: usize) -> Self {
+    pub fn new(bytes: usize, pauses: Pauses) -> Self {
         let all_kib = RESERVE_DIVISOR.max(bytes / 1024);
         let reserve_kib = all_kib / RESERVE_DIVISOR;
         Self(Arc::new(Shared {
@@ -92,6 +94,7 @@ impl RequestPool {
             slow_reserve: FairSemaphore::new(reserve_kib),
             partial_kib: AtomicUsize::new(0),
             slow_kib: AtomicUsize::new(0),
+            pauses,
         }))
     }
 
@@ -108,6 +111,7 @@ impl RequestPool {
             is_partial: true,
             is_slow: false,
             arrival: Arrival::default(),
+            step_began: None,
         }
     }
 
@@ -158,6 +162,8 @@ pub struct RequestCharge {
     /// Whether its memory counts for the share of the slow requests.
     is_slow: bool,
     arrival: Arrival,
+    /// When it last got memory. `None` while it waits for more.
+    step_began: Option<Instant>,
 }
 
 /// Where a request has got memory.
@@ -178,25 +184,31 @@ impl RequestCharge {
 
     /// Waits until the capacity is above the `received` bytes, or covers the request.
     pub async fn grow(&mut self, received: usize) {
-        let now = Instant::now();
-        self.set_aside_if_slow(now);
-        self.arrival.pause(now);
+        let step = self.step();
+        self.set_aside_if_slow(step);
+        self.arrival.finish_step(step);
+        self.step_began = None;
         let is_roomy = self.pool.main.free_kib()
             >= self.pool.main.max_kib / 2 + kib(self.length.min(GENEROUS_BYTES) * self.factor);
         let smallest = if is_roomy || self.is_slow { GENEROUS_BYTES } else { FIRST_BYTES };
         self.extend(smallest.max(2 * received).min(self.length)).await;
-        self.arrival.resume(Instant::now());
+        self.step_began = Some(Instant::now());
+    }
+
+    /// For how long it has waited for its client since it last got memory.
+    fn step(&self) -> Duration {
+        self.step_began.map_or(Duration::ZERO, |began| self.pool.pauses.elapsed(began))
     }
 
     async fn extend(&mut self, capacity: usize) {
-        let Shared { main, reserve, slow_reserve, partial_kib, slow_kib } = &*self.pool;
+        let Shared { main, reserve, slow_reserve, partial_kib, slow_kib, .. } = &*self.pool;
         let held = self.main_kib;
         let more = kib(capacity.saturating_mul(self.factor)).saturating_sub(held);
         // A request that exceeds its reserve takes all of it, so for each reserve only one at a time exceeds the pool.
         let rest = (kib(self.length.saturating_mul(self.factor)) - held).min(reserve.max_kib);
         let source = if self.is_slow {
             let take = || {
-                let of_main = main.take(more, main.max_kib / 2).then_some(Source::Main);
+                let of_main = main.take(more, main.max_kib / 4).then_some(Source::Main);
                 of_main.or_else(|| slow_reserve.take(rest, 0).then_some(Source::Reserve))
             };
             slow_reserve.waiting.wait(self.connection, rest * 1024, take).await
@@ -225,14 +237,14 @@ impl RequestCharge {
         }
     }
 
-    /// Moves what a slow request holds into the share of the slow ones, if it fits: three quarters of `main`, and their reserve.
-    fn set_aside_if_slow(&mut self, now: Instant) {
-        if self.is_slow || !self.arrival.is_slow(self.capacity, self.length, now) {
+    /// Moves what a slow request holds into the share of the slow ones, if it fits: seven eighths of `main`, and their reserve.
+    fn set_aside_if_slow(&mut self, step: Duration) {
+        if self.is_slow || !self.arrival.is_slow(self.capacity, self.length, step) {
             return;
         }
         let Shared { main, reserve, slow_reserve, slow_kib, .. } = &*self.pool;
         let share = slow_kib.fetch_add(self.main_kib, Ordering::Relaxed) + self.main_kib;
-        self.is_slow = share <= main.max_kib - main.max_kib / 4 && slow_reserve.take(self.reserved_kib, 0);
+        self.is_slow = share <= main.max_kib - main.max_kib / 8 && slow_reserve.take(self.reserved_kib, 0);
         if self.is_slow {
             reserve.release(self.reserved_kib);
         } else {
@@ -245,20 +257,20 @@ impl RequestCharge {
     }
 
     /// Whether the request must be given up, because it keeps requests of its own kind waiting: a slow one once it has stalled,
-    /// and any other once it is late. `received` counts the connection's bytes from any origin.
-    pub fn is_overdue(&mut self, received: usize) -> bool {
+    /// and any other once it is late.
+    pub fn is_overdue(&mut self, received: Received) -> bool {
         if !self.is_partial {
             return false;
         }
-        let now = Instant::now();
-        self.set_aside_if_slow(now);
-        let has_stalled = self.arrival.has_stalled(received, self.length, now);
+        let step = self.step();
+        self.set_aside_if_slow(step);
+        let has_stalled = self.arrival.has_stalled(received, step);
         let Shared { main, reserve, slow_reserve, partial_kib, .. } = &*self.pool;
         if self.is_slow {
             return has_stalled && slow_reserve.waiting.waiters() > 0;
         }
         // If complete requests fill the pool instead, its memory would hardly help.
-        self.arrival.is_late(now)
+        self.arrival.is_late(step)
             && partial_kib.load(Ordering::Relaxed) >= main.max_kib / 2
             && reserve.waiting.waiters() > 0
     }
@@ -291,6 +303,14 @@ mod tests {
 
     const MIB: usize = 1 << 20;
 
+    fn pool_of(bytes: usize) -> RequestPool {
+        RequestPool::new(bytes, Pauses::default())
+    }
+
+    fn received(bytes: usize) -> Received {
+        Received { request: bytes, connection: bytes }
+    }
+
     /// A request of which `received` bytes arrive, if there is memory for them now.
     fn partial(pool: &RequestPool, length: usize, received: usize) -> Option<RequestCharge> {
         let mut charge = pool.begin(None, length, 1);
@@ -302,7 +322,7 @@ mod tests {
 
     #[tokio::test]
     async fn announcements_leave_half_of_the_pool() {
-        let pool = RequestPool::new(256 * MIB);
+        let pool = pool_of(256 * MIB);
         let truncated: Vec<_> = (0..1_000).map(|_| partial(&pool, 90 * MIB, 1_000).unwrap()).collect();
         assert!(pool.used_bytes() < 128 * MIB, "{}", pool.used_bytes());
         assert!(partial(&pool, 50 * MIB, 50 * MIB).is_some_and(|it| it.is_whole() && it.reserved_kib == 0));
@@ -333,7 +353,7 @@ mod tests {
                 assert!(began.elapsed() < Duration::from_secs(3_600), "it neither arrives nor is given up");
                 if sent >= charge.capacity() {
                     charge.grow(charge.capacity()).await;
-                } else if charge.is_overdue(sent) {
+                } else if charge.is_overdue(received(sent)) {
                     return None;
                 } else {
                     tokio::time::sleep(Duration::from_secs(1) / STEPS_PER_SECOND).await;
@@ -368,7 +388,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn slow_links_delay_no_complete_request_and_all_finish() {
         for bytes_per_second in [32_000, 100_000, 500_000] {
-            let pool = RequestPool::new(256 * MIB);
+            let pool = pool_of(256 * MIB);
             let links = Sender { length: MIB, burst: 0, bytes_per_second }.send_all(&pool, 1_000);
             tokio::time::sleep(Duration::from_secs(1)).await;
             assert!(pool.waiters() > 500, "they exceed the pool");
@@ -383,10 +403,29 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn slow_links_can_use_two_thirds_of_the_pool_at_once() {
+        let pool = pool_of(256 * MIB);
+        let links = Sender { length: MIB, burst: 0, bytes_per_second: 25_000 }.send_all(&pool, 170);
+        assert!(links.join_all().await.iter().all(|took| took.unwrap() < Duration::from_secs(45)));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_of_the_broker_makes_no_request_slow() {
+        let pauses = Pauses::default();
+        tokio::spawn(pauses.clone().track());
+        tokio::task::yield_now().await;
+        let mut charge = partial(&RequestPool::new(16 * MIB, pauses), MIB, 1).unwrap();
+        tokio::time::advance(Duration::from_secs(5)).await;
+        assert!(!charge.is_overdue(received(1)) && !charge.is_slow);
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert!(!charge.is_overdue(received(1)) && charge.is_slow);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn requests_that_fill_the_pool_and_then_trickle_delay_complete_ones_briefly() {
         for (length, burst, count) in [(90 * MIB, 50 * MIB, 6), (90 * MIB, MIB, 150), (8 * MIB, 3 * MIB, 200)]
         {
-            let pool = RequestPool::new(256 * MIB);
+            let pool = pool_of(256 * MIB);
             let mut trickling = Sender { length, burst, bytes_per_second: 20_000 }.send_all(&pool, count);
             tokio::time::sleep(Duration::from_millis(1)).await;
             let assert_brief = async |lengths| {
@@ -406,7 +445,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn stalled_requests_are_given_up_only_when_a_slow_one_waits() {
-        let pool = RequestPool::new(16 * MIB);
+        let pool = pool_of(16 * MIB);
         let mut stalled = Sender { length: 8 * MIB, burst: 3 * MIB, bytes_per_second: 0 }.send_all(&pool, 1);
         stalled.spawn(Sender { length: 8 * MIB, burst: 5 * MIB, bytes_per_second: 0 }.send(pool.clone(), 2));
         tokio::time::sleep(Duration::from_secs(30)).await;
@@ -420,15 +459,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_request_is_not_given_up_because_complete_ones_fill_the_pool() {
-        let pool = RequestPool::new(16 * MIB);
+        let pool = pool_of(16 * MIB);
         let _complete = pool.acquire(None, 12 * MIB - 1024).await;
         let mut slow = partial(&pool, 8 * MIB, 1).unwrap();
-        assert!(!slow.is_overdue(1));
+        assert!(!slow.is_overdue(received(1)));
         let mut waiting = Box::pin(pool.acquire(None, MIB));
         assert!((&mut waiting).now_or_never().is_none());
         tokio::time::advance(Duration::from_secs(60)).await;
         assert_eq!(pool.longest_wait(), Duration::from_secs(60));
-        assert!(!slow.is_overdue(1));
+        assert!(!slow.is_overdue(received(1)));
         assert!(waiting.now_or_never().is_some(), "the slow one has moved to its own reserve");
     }
 
@@ -436,7 +475,7 @@ mod tests {
     async fn a_flood_of_connections_or_of_calls_hardly_delays_a_quiet_connection() {
         const HOLD: Duration = Duration::from_millis(100);
         for connections in [1, 1_000] {
-            let pool = RequestPool::new(16 * MIB);
+            let pool = pool_of(16 * MIB);
             let mut flood = JoinSet::new();
             for call in 0..1_000 {
                 let pool = pool.clone();
@@ -457,7 +496,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_one_request_at_a_time_exceeds_the_pool() {
-        let pool = RequestPool::new(MIB);
+        let pool = pool_of(MIB);
         let first = pool.acquire(None, 10 * MIB).await;
         assert!(pool.acquire(None, 10 * MIB).now_or_never().is_none());
         assert!(pool.acquire(None, MIB / 2).now_or_never().is_some());

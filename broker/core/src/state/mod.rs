@@ -134,6 +134,7 @@ impl BrokerState {
         let links = Arc::new(Links::default());
         let controller = Arc::new(ControllerChannel::default());
         let window = options.replica_window_bytes;
+        let pauses = Pauses::default();
         let connection_limits = ConnectionLimits::new(options.connections_max);
         let remote =
             options.tiering.clone().map(|tiering| RemoteStore::new(tiering, &options, directories.clone()));
@@ -148,7 +149,7 @@ impl BrokerState {
             connection_limits,
             open_connections: OpenConnections::default(),
             admission: Admission::default(),
-            memory: BrokerMemory::new(options.queued_max_bytes),
+            memory: BrokerMemory::new(options.queued_max_bytes, &pauses),
             produce_window: ProduceWindow::default(),
             slow_writes: SlowWrites::new(std::time::Instant::now()),
             followers: Followers::new(
@@ -162,7 +163,7 @@ impl BrokerState {
             peers: Peers::new(options.node_id, options.dialer.clone(), image.clone(), links.clone()),
             links,
             peer_disks: PeerDisks::default(),
-            pauses: Pauses::default(),
+            pauses,
             verified_partitions: VerifiedPartitions::default(),
             batch_admission: Mutex::default(),
             consumed: ArcSwap::default(),
