@@ -35,10 +35,10 @@ impl LatencyExchange {
         self.slowdowns.subscribe()
     }
 
-    /// The brokers that have reported in this term and still have a session. Their disks are left out while none is slow.
-    pub(crate) fn to_proto(&self, has_session: impl Fn(NodeId) -> bool) -> Vec<BrokerDisks> {
+    /// The brokers that have reported in this term and are still present. Their disks are left out while none is slow.
+    pub(crate) fn to_proto(&self, is_present: impl Fn(NodeId) -> bool) -> Vec<BrokerDisks> {
         let mut reports = self.reports.locked();
-        reports.retain(|broker, _| has_session(*broker));
+        reports.retain(|broker, _| is_present(*broker));
         let is_any_slow = reports.values().any(|disks| has_slow_disk(disks));
         let latency = |(broker, disks): (&NodeId, &Vec<_>)| BrokerDisks {
             broker_id: broker.get(),

@@ -347,13 +347,16 @@ impl Sessions {
         let active_term = &session.active_term;
         let has_duplicate = active_term.liveness().take_duplicate(node);
         let now = active_term.now();
+        // Until a broker is fenced it can join an ISR, so leaders must still be able to compare its disks.
+        let is_present = |broker| {
+            active_term.liveness().connected_process(broker, now).is_some()
+                || image.broker(broker).is_some_and(|it| it.state != BrokerState::Fenced)
+        };
         let reply = HeartbeatReply {
             state: known.map_or(BrokerState::Fenced, |broker| broker.state).to_proto().into(),
             high_watermark: image.offset().get(),
             clocks: session.active_term.wall_clocks_of(&image),
-            latencies: active_term
-                .latencies
-                .to_proto(|broker| active_term.liveness().connected_process(broker, now).is_some()),
+            latencies: active_term.latencies.to_proto(is_present),
             has_duplicate,
             heartbeat_interval_ms: millis(timing.heartbeat_interval),
             session_timeout_ms: millis(timing.session_timeout),
