@@ -351,7 +351,9 @@ impl<'a> PartitionChange<'a> {
             return ElectionOutcome::Clean(leader);
         }
         let in_sync = in_order().filter(|node| after.isr.contains(node)).filter(may_lead);
-        if let Some(member) = self.best_ranked(in_sync) {
+        // One that joins with this change may have been left out for being slow.
+        let (members, joiners): (Vec<_>, Vec<_>) = in_sync.partition(|node| self.before.isr.contains(node));
+        if let Some(member) = self.best_ranked(members.into_iter().chain(joiners)) {
             return ElectionOutcome::Clean(member);
         }
         if !after.isr.is_empty() {

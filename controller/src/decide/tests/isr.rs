@@ -139,7 +139,7 @@ fn a_leader_steps_down_only_for_live_members() {
 #[test]
 fn followers_join_in_the_change_with_which_their_leader_steps_down_if_a_member_remains() {
     let mut cluster = Cluster::of(&[1, 2, 3, 4]);
-    let topic = cluster.topic("t", &[&[1, 2, 3, 4]], &[("min.insync.replicas", "2")]);
+    let topic = cluster.topic("t", &[&[1, 3, 2, 4]], &[("min.insync.replicas", "2")]);
     cluster.set_isr(1, topic, &[1, 2]);
     for node in 2..=4 {
         cluster.liveness.connected(NodeId::new(node), incarnation_of(node, 1), cluster.now);
