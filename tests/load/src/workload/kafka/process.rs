@@ -29,6 +29,7 @@ pub async fn process(run: Run, name: String, version: Version, delivery_timeout:
     run.expect_commits(PROCESSORS.id);
     let mut random = run.random(&name);
     let mut incarnation = 0;
+    let mut transactions = 0;
     while !run.is_stopped() {
         pause(&mut random, DOWNTIME_MAX).await;
         let Some((payments, receipts)) = run.topic(PAYMENTS).zip(run.topic(RECEIPTS)) else { continue };
@@ -43,6 +44,7 @@ pub async fn process(run: Run, name: String, version: Version, delivery_timeout:
             payments,
             receipts,
             committed: BTreeMap::new(),
+            transactions: &mut transactions,
             ends_at: Instant::now() + Duration::from_millis(random.random_range(5_000..40_000)),
         };
         while !processor.has_ended() {
@@ -69,6 +71,8 @@ struct Processor<'a> {
     receipts: Topic,
     /// For each partition of the payments, the offset up to which receipts are committed.
     committed: BTreeMap<usize, Offset>,
+    /// How many all incarnations have begun.
+    transactions: &'a mut usize,
     ends_at: Instant,
 }
 
@@ -128,7 +132,9 @@ impl Processor<'_> {
     /// Writes `count` receipts and the offsets in one transaction.
     async fn write_receipts(&mut self, count: u64, random: &mut StdRng) -> Result<(), RequestError> {
         self.writer.begin().await?;
-        let index = random.random_range(0..self.receipts.partitions.len());
+        // In turn, because a run has recovered only once each partition has been written, and chance can miss one for long.
+        let index = *self.transactions % self.receipts.partitions.len();
+        *self.transactions += 1;
         let written = match self.writer.write(&self.receipts, vec![(index, count)]).await {
             Ok(()) => self.send_offsets().await,
             failed => failed,
