@@ -4,7 +4,7 @@
 //! could finish. So a request that finds the pool full waits for a *reserve*, from which it takes all that it still needs.
 //! It then never waits again.
 //!
-//! *Slow* requests are kept out of the way of the others: they leave a quarter of the rest free, and have a reserve
+//! *Slow* requests are kept out of the way of the others: they leave a quarter of the main part free, and have a reserve
 //! of their own. A request is known to be slow only once it holds memory. If that does not fit into the share of the slow
 //! ones, and others wait for it, the request is given up.
 //!
