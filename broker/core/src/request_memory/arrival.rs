@@ -27,7 +27,7 @@ fn time_at_lowest_rate(bytes: usize) -> Duration {
     Duration::from_secs(bytes as u64) / BYTES_PER_SECOND_MIN
 }
 
-/// Counters of bytes, from any origin.
+/// Counters of the bytes that have arrived. Only their growth matters.
 #[derive(Clone, Copy)]
 pub struct Received {
     pub request: usize,
@@ -41,11 +41,11 @@ pub(super) struct Arrival {
     finished: Duration,
     longest_step: Duration,
     /// `None` until the first check in a step.
-    progress: Option<Progress>,
+    stall_watch: Option<StallWatch>,
 }
 
 /// Its times count from the beginning of the step.
-struct Progress {
+struct StallWatch {
     received: Received,
     /// When the last bytes of the request arrived.
     advanced_at: Duration,
@@ -58,7 +58,7 @@ impl Arrival {
         *self = Self {
             finished: self.finished + step,
             longest_step: self.longest_step.max(step),
-            progress: None,
+            stall_watch: None,
         };
     }
 
@@ -77,17 +77,17 @@ impl Arrival {
 
     /// Whether its connection has stalled, or has long carried only other requests.
     pub(super) fn has_stalled(&mut self, received: Received, step: Duration) -> bool {
-        let first = Progress { received, advanced_at: step, deadline: step + STALL_GRACE };
-        let progress = self.progress.get_or_insert(first);
-        let before = std::mem::replace(&mut progress.received, received);
+        let first = StallWatch { received, advanced_at: step, deadline: step + STALL_GRACE };
+        let watch = self.stall_watch.get_or_insert(first);
+        let before = std::mem::replace(&mut watch.received, received);
         if received.request > before.request {
-            progress.advanced_at = step;
+            watch.advanced_at = step;
         }
         let earned = time_at_lowest_rate(received.connection.saturating_sub(before.connection));
         // An old debt is forgiven, so that a client that has resumed soon counts as fast.
-        progress.deadline =
-            (progress.deadline.max(step.saturating_sub(STALL_GRACE)) + earned).min(step + STALL_GRACE);
-        step > progress.deadline.min(progress.advanced_at + ARRIVAL_PAUSE_MAX)
+        watch.deadline =
+            (watch.deadline.max(step.saturating_sub(STALL_GRACE)) + earned).min(step + STALL_GRACE);
+        step > watch.deadline.min(watch.advanced_at + ARRIVAL_PAUSE_MAX)
     }
 }
 

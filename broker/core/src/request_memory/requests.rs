@@ -167,7 +167,7 @@ pub struct RequestCharge {
 }
 
 /// Where a request has got memory.
-enum Source {
+enum PoolPart {
     Main,
     Reserve,
 }
@@ -206,21 +206,21 @@ impl RequestCharge {
         let more = kib(capacity.saturating_mul(self.factor)).saturating_sub(held);
         // A request that exceeds its reserve takes all of it, so for each reserve only one at a time exceeds the pool.
         let rest = (kib(self.length.saturating_mul(self.factor)) - held).min(reserve.max_kib);
-        let source = if self.is_slow {
+        let part = if self.is_slow {
             let take = || {
-                let of_main = main.take(more, main.max_kib / 4).then_some(Source::Main);
-                of_main.or_else(|| slow_reserve.take(rest, 0).then_some(Source::Reserve))
+                let of_main = main.take(more, main.max_kib / 4).then_some(PoolPart::Main);
+                of_main.or_else(|| slow_reserve.take(rest, 0).then_some(PoolPart::Reserve))
             };
             slow_reserve.waiting.wait(self.connection, rest * 1024, take).await
         } else {
             tokio::select! {
                 biased;
-                () = main.acquire(self.connection, more), if held + more <= main.max_kib => Source::Main,
-                () = reserve.acquire(self.connection, rest) => Source::Reserve,
+                () = main.acquire(self.connection, more), if held + more <= main.max_kib => PoolPart::Main,
+                () = reserve.acquire(self.connection, rest) => PoolPart::Reserve,
             }
         };
-        match source {
-            Source::Main => {
+        match part {
+            PoolPart::Main => {
                 if self.is_partial {
                     partial_kib.fetch_add(more, Ordering::Relaxed);
                 }
@@ -230,7 +230,7 @@ impl RequestCharge {
                 self.main_kib += more;
                 self.capacity = capacity;
             }
-            Source::Reserve => {
+            PoolPart::Reserve => {
                 self.reserved_kib += rest;
                 self.capacity = self.length;
             }
@@ -332,13 +332,13 @@ mod tests {
 
     /// A client that sends the first `burst` bytes at once, and then keeps to its rate.
     #[derive(Clone, Copy)]
-    struct Sender {
+    struct SendingClient {
         length: usize,
         burst: usize,
         bytes_per_second: usize,
     }
 
-    impl Sender {
+    impl SendingClient {
         fn prompt(length: usize) -> Self {
             Self { length, burst: length, bytes_per_second: 0 }
         }
@@ -374,7 +374,7 @@ mod tests {
     async fn longest_delay(pool: &RequestPool, lengths: &[usize]) -> Duration {
         let mut longest = Duration::ZERO;
         for length in lengths.repeat(8) {
-            longest = longest.max(Sender::prompt(length).send(pool.clone(), 0).await.unwrap());
+            longest = longest.max(SendingClient::prompt(length).send(pool.clone(), 0).await.unwrap());
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
         longest
@@ -389,7 +389,7 @@ mod tests {
     async fn slow_links_delay_no_complete_request_and_all_finish() {
         for bytes_per_second in [32_000, 100_000, 500_000] {
             let pool = pool_of(256 * MIB);
-            let links = Sender { length: MIB, burst: 0, bytes_per_second }.send_all(&pool, 1_000);
+            let links = SendingClient { length: MIB, burst: 0, bytes_per_second }.send_all(&pool, 1_000);
             tokio::time::sleep(Duration::from_secs(1)).await;
             assert!(pool.waiters() > 500, "they exceed the pool");
             assert_eq!(
@@ -405,7 +405,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn slow_links_can_use_two_thirds_of_the_pool_at_once() {
         let pool = pool_of(256 * MIB);
-        let links = Sender { length: MIB, burst: 0, bytes_per_second: 25_000 }.send_all(&pool, 170);
+        let links = SendingClient { length: MIB, burst: 0, bytes_per_second: 25_000 }.send_all(&pool, 170);
         assert!(links.join_all().await.iter().all(|took| took.unwrap() < Duration::from_secs(45)));
     }
 
@@ -426,7 +426,8 @@ mod tests {
         for (length, burst, count) in [(90 * MIB, 50 * MIB, 6), (90 * MIB, MIB, 150), (8 * MIB, 3 * MIB, 200)]
         {
             let pool = pool_of(256 * MIB);
-            let mut trickling = Sender { length, burst, bytes_per_second: 20_000 }.send_all(&pool, count);
+            let mut trickling =
+                SendingClient { length, burst, bytes_per_second: 20_000 }.send_all(&pool, count);
             tokio::time::sleep(Duration::from_millis(1)).await;
             let assert_brief = async |lengths| {
                 let delay = longest_delay(&pool, lengths).await;
@@ -446,11 +447,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn stalled_requests_are_given_up_only_when_a_slow_one_waits() {
         let pool = pool_of(16 * MIB);
-        let mut stalled = Sender { length: 8 * MIB, burst: 3 * MIB, bytes_per_second: 0 }.send_all(&pool, 1);
-        stalled.spawn(Sender { length: 8 * MIB, burst: 5 * MIB, bytes_per_second: 0 }.send(pool.clone(), 2));
+        let mut stalled =
+            SendingClient { length: 8 * MIB, burst: 3 * MIB, bytes_per_second: 0 }.send_all(&pool, 1);
+        stalled.spawn(
+            SendingClient { length: 8 * MIB, burst: 5 * MIB, bytes_per_second: 0 }.send(pool.clone(), 2),
+        );
         tokio::time::sleep(Duration::from_secs(30)).await;
         assert!(stalled.try_join_next().is_none());
-        let mut links = Sender { length: MIB, burst: 0, bytes_per_second: 100_000 }.send_all(&pool, 3);
+        let mut links = SendingClient { length: MIB, burst: 0, bytes_per_second: 100_000 }.send_all(&pool, 3);
         while let Some(took) = links.join_next().await {
             assert!(took.unwrap().unwrap() < Duration::from_secs(13));
         }
